@@ -37,6 +37,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'swarm-by-hand': async () => (await import('./swarm-by-hand.ts')).swarmByHand,
   'fast-path': async () => (await import('./fast-path.ts')).fastPath,
   'docker-start': async () => (await import('./docker-start.ts')).dockerStart,
+  compose: async () => (await import('./compose.ts')).compose,
   'start-up': async () => (await import('./start-up.ts')).startUp,
   peers: async () => (await import('./peers.ts')).peers,
 }

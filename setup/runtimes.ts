@@ -19,18 +19,22 @@ const versions: Readonly<Record<string, string>> = {
 }
 
 export const runtimesDirectory = join(import.meta.dirname, '../node_modules/.cache/runtimes')
+export const compose2Directory = `${runtimesDirectory}-compose-2`
 
 /** Returns what went wrong, or undefined once all are installed. */
-export function installRuntimes(): string | undefined {
-  const pins = Object.entries(versions)
-  const cwd = join(runtimesDirectory, 'conda-meta')
+export const installRuntimes = (): string | undefined =>
+  install(runtimesDirectory, versions) ?? install(compose2Directory, { 'docker-compose': '2.40.1' })
+
+function install(directory: string, wanted: typeof versions): string | undefined {
+  const pins = Object.entries(wanted)
+  const cwd = join(directory, 'conda-meta')
   if (pins.every((pin) => globSync(`${pin.join('-')}-*.json`, { cwd }).length > 0)) return undefined
   if (!isThere('micromamba'))
     return 'micromamba is missing, which installs the runtimes: see mamba.readthedocs.io'
   const packages = pins.map((pin) => pin.join('='))
   console.error(`setup: installing by micromamba: ${packages.join(', ')}`)
   const channel = ['--override-channels', '--channel', 'conda-forge']
-  const words = ['create', '--yes', '--quiet', '--prefix', runtimesDirectory, ...channel]
+  const words = ['create', '--yes', '--quiet', '--prefix', directory, ...channel]
   const { status } = spawnSync('micromamba', [...words, ...packages], { stdio: 'inherit' })
   return status === 0 ? undefined : 'micromamba could not install the runtimes'
 }

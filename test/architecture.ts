@@ -33,6 +33,7 @@ const policyLayers = ['allowed', 'rules', 'placement']
 
 /** The only imports that are allowed between features. */
 const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
+  compose: ['docker'],
   image: ['docker'],
   podman: ['cni'],
   policy: ['kubernetes'],

@@ -16,6 +16,8 @@ import { messages } from './all-features.ts'
 const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],
   ['kubernetes-failed', 'Kubernetes'],
+  ['compose-detached', "Compose's lifecycle"],
+  ['compose-unprotected', "Compose's lifecycle"],
   ['dnat-dropped', 'firewalls'],
   ['docker-containers-down', 'existing-workloads'],
   ['docker-dns-global', 'existing-workloads'],

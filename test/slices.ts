@@ -26,6 +26,7 @@ export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['nomad', 'test/features/cni/runtimes/nomad.test.ts'],
   ['kubernetes', 'test/features/kubernetes/runtimes/kubernetes.test.ts'],
   // The other features.
+  ['compose', 'test/runtimes/up.test.ts'],
   ['discovery', 'test/features/discovery/e2e/discover.test.ts'],
   ['fast-path', 'test/features/fast-path/e2e/any-kernel.test.ts'],
   ['image', 'test/features/image/runtimes/other-dockers.test.ts'],

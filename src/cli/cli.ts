@@ -30,6 +30,9 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   if (args.length === 0) return (await import('./getting-started.ts')).printGettingStarted()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
+  const { wrapper } = features.find((each) => each.wrapper?.command === command) ?? {}
+  if (wrapper && !['--help', '-h'].includes(rest[0] ?? ''))
+    return (await wrapper.cli()).run(rest, features)
   if ((command === 'up' || command === 'down') && !asksForHelp)
     for (const feature of features) {
       const code = await (await feature.installer?.())?.launch(command, rest)

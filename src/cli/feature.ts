@@ -23,6 +23,11 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
     FeatureWithNftTables {
   api?(): Promise<{ readonly protoDefinition: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>
+  /** A command that hands its arguments to another program, so that they must reach it unparsed. */
+  readonly wrapper?: {
+    readonly command: string
+    cli(): Promise<{ run(args: readonly string[], features: CliFeatures): Promise<number> }>
+  }
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
   checks?(): Promise<FeatureDoctorHooks>

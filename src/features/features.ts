@@ -1,6 +1,7 @@
 /** The list of all features. This is the only file outside the feature folders that imports them. */
 
 import { cniFeature } from './cni/feature.ts'
+import { composeFeature } from './compose/feature.ts'
 import { discoveryFeature } from './discovery/feature.ts'
 import { dockerFeature } from './docker/feature.ts'
 import { fastPathFeature } from './fast-path/feature.ts'
@@ -19,6 +20,7 @@ import { stellarFeature } from './stellar/feature.ts'
  * Features start in this order, so each comes after the features that it uses:
  * - `docker` and `cni` use `policy`.
  * - `names` uses `services` and `docker`.
+ * - `compose` uses `docker`.
  * - `cni` uses `names`.
  *
  * The order is also a priority. If the record that this node gossips reaches its size limit, the fields of the last
@@ -29,6 +31,7 @@ export const features: readonly Feature[] = [
   servicesFeature,
   dockerFeature,
   namesFeature,
+  composeFeature,
   podmanFeature,
   cniFeature,
   kubernetesFeature,

@@ -3,6 +3,7 @@
  * is disabled.
  */
 
+import { networksLabelKey } from '../core/addresses/declared-networks.ts'
 import type { PortRange } from '../core/addresses/label-text.ts'
 import type { BridgePort, Lease } from '../core/addresses/lease.ts'
 import type { Workload } from '../core/addresses/workload.ts'
@@ -21,6 +22,7 @@ declare module '../core/vocabulary/view.ts' {
   interface AgentView {
     readonly names?: ContainerNamesView
     readonly services?: ServicesView
+    readonly declaredNetworks?: DeclaredNetworksView
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
@@ -59,7 +61,7 @@ export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly
  * these containers in `Workload.state`.
  */
 export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
-  labels.some(([key]) => !labelKeysByFeature.policy.includes(key)) ||
+  labels.some(([key]) => key !== networksLabelKey && !labelKeysByFeature.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeysByFeature.services.includes(key))
 
 /**
@@ -102,8 +104,34 @@ export interface DockerContainersView {
 export interface DockerContainerView {
   /** One of the container's addresses on starling's network. */
   readonly leased: Address | undefined
-  /** Resolves a name as Docker would, on the container's other Docker networks. */
-  resolve(name: string): readonly Address[]
+  /** The name servers given with `--dns`. */
+  readonly resolvers: readonly string[]
+  /** Resolves a name as Docker would, on the container's other Docker networks, or only on the named one. */
+  resolve(name: string, network?: string): readonly Address[]
+  /** True if Docker itself answers the name with a container of this host on starling's network. */
+  hasNeighbour(name: string): boolean
+}
+
+/** A container without declared networks, one with some, or one whose networks are internal. */
+export type ContainerKind = 'plain' | 'member' | 'internal'
+
+/** The networks that Compose files give their containers. */
+export interface DeclaredNetworksView {
+  /** Docker describes a container only after its start. This is the strictest kind that it may turn out to be. */
+  expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind
+  /**
+   * Returns a name's addresses, or undefined if the networks do not have it. `missing` means that the client must not
+   * look for the name elsewhere.
+   */
+  resolve(query: MemberNameQuery): readonly Address[] | 'missing' | undefined
+}
+
+export interface MemberNameQuery {
+  /** In lower case, and with any search domain. */
+  readonly name: string
+  readonly client: Lease
+  readonly docker: Pick<DockerContainersView, 'containerAt'> | undefined
+  readonly turn: number
 }
 
 /**

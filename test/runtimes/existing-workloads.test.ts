@@ -13,6 +13,8 @@ import { commandToIdentifyWebServer } from './names.ts'
 import { testExamplesInServicesGuide } from './services.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/docker.md')
+const linesByHand = (index: number): string =>
+  readCodeBlockFromGuide('docs/reference/compose.md', 'Without starling compose', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 const nas = '192.0.2.50'
 const outside = '192.0.2.80'
@@ -33,9 +35,9 @@ const blog = `
 services:
   proxy:
     image: nginx
-${indented(guide('Change your own file', 0))}
+${indented(linesByHand(0))}
   web: { image: nginx, hostname: blog-web }
-${guide('Change your own file', 1)}
+${linesByHand(1)}
 `
 
 async function startBystanders(host: DockerHost): Promise<void> {

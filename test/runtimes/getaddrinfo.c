@@ -1,4 +1,7 @@
-/* Prints the first IPv4 address of a name. Linked with musl, it looks names up as Alpine's programs do. */
+/*
+ * Prints the first IPv4 address of a name, or all of them if `all` follows. Linked with musl, it looks names up as
+ * Alpine's programs do.
+ */
 
 #include <arpa/inet.h>
 #include <netdb.h>
@@ -7,9 +10,12 @@
 int main(int count, char **words)
 {
     struct addrinfo *found;
-    if (count != 2 || getaddrinfo(words[1], NULL, NULL, &found) != 0)
+    struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
+    int printed = 0;
+    if (count < 2 || getaddrinfo(words[1], NULL, &hints, &found) != 0)
         return 1;
-    while (found && found->ai_family != AF_INET)
-        found = found->ai_next;
-    return !found || puts(inet_ntoa(((struct sockaddr_in *)found->ai_addr)->sin_addr)) < 0;
+    for (; found && (!printed || count > 2); found = found->ai_next)
+        if (found->ai_family == AF_INET)
+            printed = puts(inet_ntoa(((struct sockaddr_in *)found->ai_addr)->sin_addr)) >= 0;
+    return !printed;
 }

@@ -14,7 +14,7 @@ import { eventually } from './machine.ts'
 
 const proxyGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/proxies.md')
 const dockerGuideBlock = (index: number) =>
-  readCodeBlockFromGuide('docs/guides/docker.md', 'Change your own file', index)
+  readCodeBlockFromGuide('docs/reference/compose.md', 'Without starling compose', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 
 const proxies = {

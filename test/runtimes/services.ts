@@ -11,7 +11,7 @@ import { eventually } from './machine.ts'
 import { testExamplesInProxyGuide } from './proxies.ts'
 
 const servicesGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
-const compose = 'docker compose --project-directory store'
+const compose = 'starling compose --project-directory store'
 const requestScript = new URL('./requests-inside.ts', import.meta.url).pathname
 
 interface RequestResult {
@@ -60,27 +60,24 @@ export async function testExamplesInServicesGuide(
   const url = `http://${h1.host.address}:8000/`
   let address = ''
 
-  await t.test(
-    'nginx reaches a service on both hosts, from a container with two networks',
-    async () => {
-      for (const line of servicesGuideBlock('Try it').split('\n')) await runGuideLine(line)
-      await waitForBothBackends(h1)
-      address = await addressOf()
-      const web = await h1.sh(
-        `docker inspect -f '{{.NetworkSettings.Networks.starling.IPAddress}}' store-web-1`,
-      )
-      await using requests = await startRequests(lanClient, url)
-      for (const host of [h1, h2])
-        await requests.waitForResult(`200 ${await apiOn(host)} answers ${web}`)
-      for (const host of [h1, h2]) {
-        const calls = `for i in $(seq 40); do timeout 5 busybox wget -qO- http://api; done | cut -d " " -f 1 | sort -u | wc -l`
-        assert.equal(await host.sh(`docker exec store-api-1 sh -c '${calls}'`), '2')
-      }
-      assert.equal(await h1.sh('docker exec store-web-1 musl-lookup api'), address)
-      assert.notEqual(await h1.sh('docker exec store-web-1 musl-lookup store-api-1'), address)
-      assert.match(await h1.sh('starling explain web.store api.store'), /\nOK /)
-    },
-  )
+  await t.test('nginx reaches a service on both hosts', async () => {
+    for (const line of servicesGuideBlock('Try it').split('\n')) await runGuideLine(line)
+    await waitForBothBackends(h1)
+    address = await addressOf()
+    const web = await h1.sh(
+      `docker inspect -f '{{.NetworkSettings.Networks.starling.IPAddress}}' store-web-1`,
+    )
+    await using requests = await startRequests(lanClient, url)
+    for (const host of [h1, h2])
+      await requests.waitForResult(`200 ${await apiOn(host)} answers ${web}`)
+    for (const host of [h1, h2]) {
+      const calls = `for i in $(seq 40); do timeout 5 busybox wget -qO- http://api; done | cut -d " " -f 1 | sort -u | wc -l`
+      assert.equal(await host.sh(`docker exec store-api-1 sh -c '${calls}'`), '2')
+    }
+    assert.equal(await h1.sh('docker exec store-web-1 musl-lookup api'), address)
+    assert.notEqual(await h1.sh('docker exec store-web-1 musl-lookup store-api-1'), address)
+    assert.match(await h1.sh('starling explain web.store api.store'), /\nOK /)
+  })
 
   await testExamplesInProxyGuide(t, h2)
 

@@ -59,7 +59,7 @@ test('a running cluster changes with one command on each host', (t) =>
       await allAreWell()
     })
 
-    await onAll((host) => host.sh('docker compose --project-directory store up -d api'))
+    await onAll((host) => host.sh('starling compose --project-directory store up -d api'))
     await h2.sh('docker run -d --name stranger --network starling nginx sleep inf')
     const [first = '', second = '', third = ''] = await onAll(addressOf)
     await eventually(h1, 'starling services api.store', /(\n {2}ready .*){3}$/)

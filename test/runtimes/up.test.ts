@@ -124,6 +124,14 @@ test('starling up connects the containers of two hosts', (t) =>
         await runOnBothMachines(pair, (machine) =>
           machine.sh(`${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env`),
         )
+        const [ofService = '', ofFile] = [0, 1].map((index) =>
+          readCodeBlockFromGuide('docs/reference/compose.md', 'Without starling compose', index),
+        )
+        const lines = ofService.replace('default, ', '').replace(/^/gm, '    ')
+        const byHand = `services:\n  web:\n${lines}\n  db:\n${lines}\n${ofFile}\n`
+        await runOnBothMachines(pair, (machine) =>
+          machine.write('/srv/deploy/examples/shop/docker-compose.override.yml', byHand),
+        )
         const blog = 'docker-compose -p blog'
         await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
         const inWeb = 'docker exec shop-web-1'
@@ -147,6 +155,26 @@ test('starling up connects the containers of two hosts', (t) =>
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
       },
     )
+
+    await t.test('that application moves to starling compose, one host at a time', async () => {
+      for (const machine of pair) {
+        await machine.sh('cd deploy/examples/shop; rm *.override.yml; starling compose up -d')
+        assert.equal(
+          await eventually(
+            first,
+            `docker exec shop-web-1 ${commandToIdentifyWebServer('db')}`,
+            /./,
+          ),
+          await second.sh(
+            'docker ps -q --filter name=shop- --filter label=com.docker.compose.service=db',
+          ),
+        )
+      }
+      assert.equal(
+        await first.sh('docker ps --format {{.Names}} --filter label=starling.networks'),
+        'shop-web-1',
+      )
+    })
 
     await t.test('status reports a missing CNI plugin, as doctor does', async () => {
       await second.sh('rm /usr/lib/cni/starling-ipam')

@@ -1,20 +1,16 @@
 # A proxy in front of a service on several hosts. docs/guides/services.md has the commands.
-x-starling: &starling
+x-nginx: &nginx
   image: ${IMAGE:-nginx}
   volumes: [".:/etc/store:ro"]
-  networks: [default, starling]
-  dns: 169.254.83.53
-  dns_search: starling.internal
-  dns_opt: ["ndots:1"]
   restart: unless-stopped
 
 services:
   web:
-    <<: *starling
+    <<: *nginx
     command: nginx -e stderr -c /etc/store/web.conf
     ports: ["8000:80"]
   api:
-    <<: *starling
+    <<: *nginx
     labels:
       starling.address: auto
       starling.check: 80
@@ -24,7 +20,3 @@ services:
       - sh
       - -c
       - trap 'sleep 1; kill -QUIT $$server; wait; exit' TERM; nginx -e stderr -c /etc/store/api.conf & server=$$!; wait
-
-networks:
-  starling:
-    external: true

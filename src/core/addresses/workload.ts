@@ -18,6 +18,8 @@ export interface Workload {
    * that. Unset if the container also has other aliases.
    */
   readonly hostname?: string
+  /** Docker's short id, which is also the default host name. Set only for a container with declared networks. */
+  readonly shortId?: string
   /** The Compose project or Nomad job. */
   readonly project?: string
   /**

@@ -1,6 +1,7 @@
 /** Starts the Docker feature: serves the IPAM driver, and watches dockerd's events. */
 
 import { basename } from 'node:path'
+import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { createDockerClient } from './docker-client.ts'
 import { DockerEventWatcher } from './docker-event-watcher.ts'
@@ -8,6 +9,13 @@ import { hasDocker, readDockerdInstanceId } from './dockerd.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
 import type { DockerSettings } from './feature.ts'
 import { serveDockerIpamPlugin } from './ipam-plugin.ts'
+
+declare module '../../ports/offers.ts' {
+  interface ApisOfferedByFeatures {
+    /** Docker gets the lease's address only once this has resolved. It never rejects. */
+    prepareDockerStart?: (lease: Lease) => Promise<void>
+  }
+}
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
@@ -20,6 +28,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           ...context,
           stateDir,
           findUnresponsive,
+          observer: context.offers.dockerObserver,
           engine: createDockerClient(`unix://${dockerSocket}`),
           identifyDockerd: readDockerdInstanceId,
           driver: basename(dockerPlugin, '.sock'),
@@ -31,7 +40,10 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
   const listener = await serveDockerIpamPlugin({
     ...context,
     findUnresponsive,
-    startGate: context.offers.startGate,
+    async startGate(leases) {
+      for (const lease of leases) await context.offers.prepareDockerStart?.(lease)
+      return context.offers.startGate?.(leases)
+    },
     socket: dockerPlugin,
   })
   // Let running requests finish on shutdown. Docker would retry an interrupted request with an empty body, which the

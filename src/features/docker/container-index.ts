@@ -1,7 +1,4 @@
-/**
- * Keeps two indexes of Docker's running containers. The index by address covers all Docker networks. The index by name
- * leaves out starling's own network.
- */
+/** Indexes Docker's running containers by their addresses, and by their names on each network. */
 
 import { clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
@@ -88,20 +85,26 @@ export class ContainerIndex {
 
   #buildTables(): LookupTables {
     const { byAddress, byName }: LookupTables = { byAddress: new Map(), byName: new Map() }
-    for (const { name, endpoints } of this.#containers.values()) {
-      // Leave two networks out of the name index: starling's own, and Docker's default network, on which Docker
-      // resolves no names.
-      const others = endpoints.filter((each) => !each.isDefault && !this.#leasedAddressOf(each))
-      for (const endpoint of others) {
+    for (const { name, endpoints, resolvers } of this.#containers.values()) {
+      // Docker resolves no names on its default network.
+      const named = endpoints.filter(({ networkName }) => networkName !== 'bridge')
+      for (const endpoint of named) {
         for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {
           const key = `${endpoint.network} ${each}`
           byName.set(key, [...(byName.get(key) ?? []), ...addressesOf(endpoint)])
         }
       }
-      const networks = others.map(({ network }) => network)
+      const ours = named.find(this.#leasedAddressOf)
+      const others = named.filter((each) => each !== ours)
       const container: DockerContainerView = {
         leased: endpoints.map(this.#leasedAddressOf).find(Boolean),
-        resolve: (query) => networks.map((id) => byName.get(`${id} ${query}`)).find(Boolean) ?? [],
+        resolvers,
+        resolve: (query, only) =>
+          others
+            .filter(({ networkName }) => only === undefined || networkName === only)
+            .map(({ network }) => byName.get(`${network} ${query}`))
+            .find(Boolean) ?? [],
+        hasNeighbour: (query) => byName.has(`${ours?.network} ${query}`),
       }
       for (const { text } of endpoints.flatMap(addressesOf)) byAddress.set(text, container)
     }

@@ -56,8 +56,7 @@ export interface InspectedContainer {
 export interface DockerEndpoint {
   /** The id of the network. */
   readonly network: string
-  /** True for Docker's default network, `bridge`. */
-  readonly isDefault: boolean
+  readonly networkName: string
   readonly addresses: readonly string[]
   readonly mac: string
   readonly aliases: readonly string[]
@@ -67,7 +66,9 @@ export type DockerEvent =
   /** A container started, joined a network or was renamed. */
   | { readonly type: 'container'; readonly id: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
-  | { readonly type: 'stopped' | 'removed'; readonly id: string }
+  | { readonly type: 'created'; readonly id: string; readonly labels: DockerLabels }
+  | { readonly type: 'stopped'; readonly id: string; readonly exitCode: number }
+  | { readonly type: 'removed'; readonly id: string }
   /** A container's health changed, or it was paused or resumed. */
   | { readonly type: 'state'; readonly id: string; readonly state: Partial<InspectedContainer> }
   | { readonly type: 'signalled'; readonly id: string; readonly signal: number }
@@ -165,7 +166,14 @@ async function* parseEventStream(events: AsyncIterable<string>): AsyncGenerator<
 function parseEvent(event: unknown): DockerEvent | undefined {
   const { Type, Action, Actor } = objectOrEmpty(event)
   const { ID, Attributes } = objectOrEmpty(Actor)
-  if (Type === 'container' && Action === 'die') return { type: 'stopped', id: stringOrEmpty(ID) }
+  if (Type === 'container' && Action === 'create')
+    return { type: 'created', id: stringOrEmpty(ID), labels: toLabels(Attributes) }
+  if (Type === 'container' && Action === 'die')
+    return {
+      type: 'stopped',
+      id: stringOrEmpty(ID),
+      exitCode: Number(objectOrEmpty(Attributes).exitCode),
+    }
   const [action, health = ''] = stringOrEmpty(Action).split(': ')
   if (action === 'kill')
     return {
@@ -180,7 +188,7 @@ function parseEvent(event: unknown): DockerEvent | undefined {
     return { type: 'state', id: stringOrEmpty(ID), state: { isPaused: true, health: 'unhealthy' } }
   if (action === 'unpause')
     return { type: 'state', id: stringOrEmpty(ID), state: { isPaused: false } }
-  if (Type === 'container' && Action !== 'create')
+  if (Type === 'container')
     return { type: Action === 'destroy' ? 'removed' : 'container', id: stringOrEmpty(ID) }
   if (Type !== 'network') return undefined
   const id = stringOrEmpty(objectOrEmpty(Attributes).container)
@@ -326,7 +334,7 @@ function parseContainer(value: unknown): InspectedContainer {
       const aliases = new Set([...arrayOrEmpty(Aliases), ...arrayOrEmpty(DNSNames).slice(1)])
       return {
         network: stringOrEmpty(NetworkID),
-        isDefault: name === 'bridge',
+        networkName: name,
         addresses: [IPAddress, GlobalIPv6Address].map(stringOrEmpty),
         mac: stringOrEmpty(MacAddress).toLowerCase(),
         aliases: [...aliases].map(stringOrEmpty),
@@ -359,12 +367,11 @@ function parseSignal(text: string): number {
   return (numbers.get(`SIG${name}`) ?? Number(name)) + Number(offset)
 }
 
-function labelsOf(inspected: unknown): DockerLabels {
-  const labels = Object.entries(
-    objectOrEmpty(objectOrEmpty(objectOrEmpty(inspected).Config).Labels),
-  )
-  return new Map(labels.map(([key, value]) => [key, stringOrEmpty(value)]))
-}
+const labelsOf = (inspected: unknown): DockerLabels =>
+  toLabels(objectOrEmpty(objectOrEmpty(inspected).Config).Labels)
+
+const toLabels = (labels: unknown): DockerLabels =>
+  new Map(Object.entries(objectOrEmpty(labels)).map(([key, value]) => [key, stringOrEmpty(value)]))
 
 const createNetworkRequestBody = (network: DockerNetwork): object => ({
   Name: network.name,

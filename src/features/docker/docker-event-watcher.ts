@@ -28,6 +28,21 @@ export interface DockerWatchDeps
   readonly driver: string
   readonly stateDir: string
   readonly findUnresponsive: UnresponsiveAddressFinder
+  readonly observer?: DockerObserver | undefined
+}
+
+/** Lets another feature follow Docker over the watcher's connection. A rejection makes the watcher connect again. */
+export interface DockerObserver {
+  /** Events follow once this has resolved. */
+  handleConnected(engine: DockerClient): Promise<void>
+  handleEvent(event: DockerEvent): Promise<void>
+  handleDisconnected(): void
+}
+
+declare module '../../ports/offers.ts' {
+  interface ApisOfferedByFeatures {
+    dockerObserver?: DockerObserver
+  }
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -190,6 +205,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     )
       return
     const connection = new AbortController()
+    connection.signal.addEventListener('abort', () => this.#deps.observer?.handleDisconnected())
     this.#connection = connection
     this.#lastAttempt = { instance, retryAt: 0 }
     this.#hasListed = false
@@ -214,10 +230,14 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#failures = 0
     this.#reportProblem(undefined)
     await this.#health.handleConnected()
+    await this.#deps.observer?.handleConnected(this.#deps.engine)
     this.#metadata.pruneStoredLabels().catch(failed)
     releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
     // Handle events concurrently, because inspecting a container blocks until it has started.
-    for await (const change of changes) this.#handleEvent(change).catch(failed)
+    for await (const change of changes) {
+      this.#handleEvent(change).catch(failed)
+      this.#deps.observer?.handleEvent(change).catch(failed)
+    }
     throw new Error('Docker closed the connection')
   }
 
@@ -230,6 +250,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
 
   async #handleEvent(change: DockerEvent): Promise<void> {
     switch (change.type) {
+      case 'created':
+        return
       case 'container':
         return this.#readContainer(change.id)
       case 'disconnected':

@@ -24,6 +24,12 @@ export async function readDockerdInstanceId(): Promise<string> {
   return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
 }
 
+/** Returns undefined outside a container. The host name does not tell, because it may be the host's. */
+export async function readOwnContainerId(): Promise<string | undefined> {
+  const mounts = await readFile('/proc/self/mountinfo', 'utf8')
+  return /\/([0-9a-f]{64})\/(hostname|hosts|resolv\.conf) \/etc\//.exec(mounts)?.[1]
+}
+
 /** True if dockerd runs, or is about to. podman may put a symbolic link in the place of Docker's socket. */
 export const hasDocker = async (socket = '/run/docker.sock'): Promise<boolean> =>
   (await lstat(socket).catch(() => undefined))?.isSocket() || (await readDockerdInstanceId()) !== ''

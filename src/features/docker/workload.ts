@@ -4,6 +4,12 @@
  */
 
 import {
+  declarationOf,
+  kindOfMac,
+  networksLabelKey,
+  spanningNetworksOf,
+} from '../../core/addresses/declared-networks.ts'
+import {
   type ContainerNotReadyReason,
   createWorkload,
   hostnameAddedByRuntime,
@@ -16,7 +22,7 @@ import type { DockerLabels, InspectedContainer } from './docker-client.ts'
 /** The facts about a container that are derived from its Docker labels. */
 export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
 
-const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
+export const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
 
 /**
  * Separates a container's own labels from inherited ones. `image` holds the image's labels, or is undefined if the
@@ -27,12 +33,15 @@ export function workloadLabelsOf(
   image: DockerLabels | undefined,
 ): WorkloadLabels {
   const { labels } = container
-  const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
+  // An image cannot choose the MAC address, and whoever has marked it has also written that label.
+  const isMarked = container.endpoints.some(({ mac }) => kindOfMac(mac))
+  const isOwn = (key: string): boolean =>
+    image ? labels.get(key) !== image.get(key) : isMarked && key === networksLabelKey
   // Decide whether Compose created this container, from labels that Compose sets only on containers. The `project` and
   // `service` labels would prove nothing, because a container can inherit them from an image that Compose built.
   const isCreatedByCompose = image
     ? ['config-hash', 'image', 'slug'].map(composeLabelKey).some(isOwn)
-    : isNamedByCompose(container)
+    : isMarked || isNamedByCompose(container)
   const [project, service] = ['project', 'service']
     .map(composeLabelKey)
     .map((key) => (isCreatedByCompose || isOwn(key) ? labels.get(key) : undefined))
@@ -76,7 +85,7 @@ export function dockerWorkload(
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
   const chosen = userDefinedAliases(aliases, { id, name, project: project ?? '' })
-  return createWorkload({
+  const workload = createWorkload({
     name,
     aliases: chosen,
     hostname: hostnameAddedByRuntime(aliases, id),
@@ -86,4 +95,10 @@ export function dockerWorkload(
     imageLabels,
     sideAddresses,
   })
+  const declaration = declarationOf(workload)
+  if (!declaration) return workload
+  // Docker must not know these aliases, because it would answer them for every project on the host.
+  const declared = spanningNetworksOf(declaration).flatMap((network) => network.aliases)
+  const all = new Set(declared.concat(declaration.hostname ?? []))
+  return createWorkload({ ...workload, aliases: [...all], shortId: id.slice(0, 12) })
 }

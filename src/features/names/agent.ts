@@ -3,12 +3,15 @@
  * they change.
  */
 
+import { declarationOf } from '../../core/addresses/declared-networks.ts'
 import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
+import { makeTraceStep } from '../../core/paths/explain/trace-step.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
+import type { FlowTraceHook } from '../../ports/host-inspector.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { dnsListenPort } from './core/table.ts'
 import { DnsForwarder } from './dns-forwarder.ts'
@@ -113,6 +116,22 @@ export async function start(
       forwarder.close()
     },
   }
+}
+
+/** Points out a Docker container that resolves no remote names. The step is `ok`, because its packets pass. */
+export const traceFlow: FlowTraceHook = ({ from }, { ipam }, { docker }) => {
+  const lease = ipam.at(from)
+  const container = docker?.containerAt(from.text)
+  if (!lease?.workload || !container || declarationOf(lease.workload)) return {}
+  const nameserver = clusterNameserverByFamily[from.family]
+  const ours = [
+    ...Object.values(clusterNameserverByFamily),
+    ...ipam.subnets.map(({ gateway }) => gateway),
+  ]
+  if (ours.some(({ text }) => container.resolvers.includes(text))) return {}
+  const fix = `start it with ${lease.workload.project ? 'starling compose' : `--dns ${nameserver.text}`}`
+  const message = `${lease.workload.name} was not given starling's resolver, and finds no names of other hosts: ${fix}`
+  return { leaving: makeTraceStep('resolver', 'ok', message) }
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Address } from '../../core/ip/address.ts'
 import {
   type DnsLookupResult,
   type DnsRecordData,
-  type PtrOrSoaRecordData,
+  type NonAddressRecordData,
   soaRecord,
   ttlSeconds,
 } from './zone.ts'
@@ -248,7 +248,7 @@ function optRecord(code: number, flags: number): Buffer {
   return record
 }
 
-const encodeRecord = (name: string, data: PtrOrSoaRecordData): Buffer =>
+const encodeRecord = (name: string, data: NonAddressRecordData): Buffer =>
   packet
     .encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] })
     .subarray(dnsHeaderLength)

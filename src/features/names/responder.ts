@@ -1,5 +1,6 @@
 /** Decides whether to refuse a DNS query, answer it from the cluster's names, or forward it to the host's resolvers. */
 
+import { declarationOf, isInternalOnly } from '../../core/addresses/declared-networks.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
@@ -20,10 +21,15 @@ import {
   truncateIfTooLong,
 } from './message.ts'
 import { PerClientConcurrencyLimiter } from './per-client-concurrency-limiter.ts'
-import { answerFromContainerNames, mayBeQueryForContainerName } from './zone.ts'
+import {
+  answerFromContainerNames,
+  answerFromDeclaredNetworks,
+  type DnsLookupResult,
+  mayBeQueryForContainerName,
+} from './zone.ts'
 
 export interface NameResponderDeps {
-  readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
+  readonly view: Pick<AgentView, 'self' | 'ipam' | 'services' | 'declaredNetworks'>
   readonly names: ContainerNamesView
   readonly forwarder: Pick<DnsForwarder, 'forward'>
   readonly clock: Clock
@@ -36,8 +42,13 @@ interface Client {
   /** True for a Compose container, whose queries come through Docker's embedded resolver. */
   readonly isComposeContainer: boolean
   readonly container: DockerContainerView | undefined
-  /** True for a machine of `allowFrom`. It gets only the cluster's names, so that the host is no open resolver. */
-  readonly isListed?: true
+  /** The lease of a container with declared networks. */
+  readonly member?: Lease | undefined
+  /**
+   * True if the client gets no outside names. A machine of `allowFrom` would make the host an open resolver. A
+   * container may have only internal networks, or its own resolvers, which Docker asks after a refusal.
+   */
+  readonly isClusterOnly?: boolean | undefined
 }
 
 const clientWithoutProject: Client = {
@@ -92,26 +103,50 @@ export class NameResponder implements DnsResponder {
     const isEarly = this.#isAwaitingNames(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (
-      known ? isEarly && mayBeQueryForContainerName(query.question) : this.#isAwaitingDocker(client)
-    )
+    if (known ? isEarly && this.#needsNames(query, known, client) : this.#isAwaitingDocker(client))
       return this.#delayedQueryLimiter.tryRun(client, () =>
         this.#respondLater(bytes, client, transport),
       )
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
-    this.#queryCounter += 1
-    const found = answerFromContainerNames(this.#deps.names, query.question, {
-      project: known.project,
-      queryCounter: this.#queryCounter,
-      services: this.#deps.view.services,
-      resolveOnOtherNetworks: (name) => known.container?.resolve(name) ?? [],
-      hasStarlingAddress: ({ text }) => this.#deps.docker?.containerAt(text)?.leased !== undefined,
-      resolvesToOtherProject: (name) => known.isComposeContainer && this.#isComposeAlias(name),
-    })
-    if (!found && known.isListed) return encodeFailure(query, rcode.refused)
+    const found = this.#lookUp(query, known)
+    if (!found && known.isClusterOnly) return encodeFailure(query, rcode.refused)
     if (!found) return this.#forward(query, client, transport)
     return encodeLookupResult(query, found, transport)
+  }
+
+  #lookUp({ question }: DnsQuery, client: Client): DnsLookupResult | undefined {
+    const { view, names, docker } = this.#deps
+    const { member } = client
+    this.#queryCounter += 1
+    const turn = this.#queryCounter
+    const declared =
+      member &&
+      view.declaredNetworks?.resolve({
+        name: question.name.toLowerCase(),
+        client: member,
+        docker,
+        turn,
+      })
+    if (declared) return answerFromDeclaredNetworks(declared, question)
+    return answerFromContainerNames(names, question, {
+      project: client.project,
+      hasDeclaredNetworks: member !== undefined,
+      queryCounter: turn,
+      services: view.services,
+      resolveOnOtherNetworks: (name) => client.container?.resolve(name) ?? [],
+      hasStarlingAddress: ({ text }) => docker?.containerAt(text)?.leased !== undefined,
+      resolvesToOtherProject: (name) => client.isComposeContainer && this.#isComposeAlias(name),
+    })
+  }
+
+  /** On a declared network, any name may be a container's, even `example.com`. */
+  #needsNames({ question }: DnsQuery, { member }: Client, address: string): boolean {
+    if (member || mayBeQueryForContainerName(question)) return true
+    const { declaredNetworks, ipam } = this.#deps.view
+    const source = this.#isAwaitingDocker(address) && parseAddressFast(address)
+    const lease = source && ipam.at(source)
+    return Boolean(lease && declaredNetworks && declaredNetworks.expectedKindOf(lease) !== 'plain')
   }
 
   /**
@@ -135,11 +170,14 @@ export class NameResponder implements DnsResponder {
     if (!lease && !container && names.ownerOf(address) !== view.self) {
       if (names.isLocalClient(address)) return clientWithoutProject
       const isListed = this.#deps.allowFrom?.some((each) => containsAddress(each, address))
-      return isListed ? { ...clientWithoutProject, isListed } : undefined
+      return isListed ? { ...clientWithoutProject, isClusterOnly: true } : undefined
     }
     const { project = '' } = lease?.naming ?? {}
+    const declaration = lease?.workload && declarationOf(lease.workload)
     const found = {
       project,
+      member: declaration && lease,
+      isClusterOnly: declaration && (declaration.hasOwnDns || isInternalOnly(declaration)),
       isComposeContainer: lease !== undefined && isComposeLease(lease),
       container,
     }

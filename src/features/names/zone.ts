@@ -6,8 +6,8 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 
 /** The data of an answer record. The record's name is always the queried name. */
-export type DnsRecordData = Address | PtrOrSoaRecordData
-export type PtrOrSoaRecordData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
+export type DnsRecordData = Address | NonAddressRecordData
+export type NonAddressRecordData = Pick<Answer & { type: 'PTR' | 'SOA' | 'CNAME' }, 'type' | 'data'>
 
 export interface DnsLookupResult {
   /** The answer records, or undefined if the queried name does not exist (NXDOMAIN). */
@@ -18,6 +18,8 @@ export interface DnsLookupResult {
 
 export interface InfoAboutDnsClient {
   readonly project: string
+  /** Such a client finds containers outside its networks only under their full names. */
+  readonly hasDeclaredNetworks?: boolean
   readonly services?: ServicesView | undefined
   /** A counter that changes with each query, to spread clients over the containers that share a name. */
   readonly queryCounter: number
@@ -36,7 +38,7 @@ export interface InfoAboutDnsClient {
 export const ttlSeconds = 1
 
 /** The SOA record, which tells caches how long to keep a negative response. */
-export const soaRecord: PtrOrSoaRecordData = {
+export const soaRecord: NonAddressRecordData = {
   type: 'SOA',
   data: { mname: clusterDomain, rname: clusterDomain, serial: 1, minimum: ttlSeconds },
 }
@@ -74,7 +76,7 @@ export function answerFromContainerNames(
     const isParent = () => isDnsName(relative) && names.hasSubdomains({ ...client, name: relative })
     return { answers: answers ?? (isParent() ? [] : undefined), zone: clusterDomain }
   }
-  if (isUnqualifiedAddressQuery(name, type)) {
+  if (isUnqualifiedAddressQuery(name, type) && !client.hasDeclaredNetworks) {
     const answers = addressRecords(names, name, type, client)
     return answers && { answers, zone: name }
   }
@@ -91,6 +93,19 @@ export function answerFromContainerNames(
     zone,
   }
 }
+
+/**
+ * Answers from the client's declared networks. A missing name gets an alias that leads nowhere: unlike after NXDOMAIN,
+ * glibc and musl then try no other search domain.
+ */
+export const answerFromDeclaredNetworks = (
+  found: readonly Address[] | 'missing',
+  { name, type }: Question,
+): DnsLookupResult => ({
+  answers:
+    found === 'missing' ? [{ type: 'CNAME', data: clusterDomain }] : recordsOfType(found, type),
+  zone: stripClusterDomain(name.toLowerCase()) === undefined ? name : clusterDomain,
+})
 
 /** Whether a record type matches the queried type. RFC 8482 lets a server answer ANY with a single type. */
 const matchesQueryType = (type: string, queryType: string): boolean =>
@@ -124,7 +139,10 @@ function addressRecords(
   client: InfoAboutDnsClient,
 ): DnsRecordData[] | undefined {
   const all = resolveForClient(names, name, client)
-  if (all.length === 0) return undefined
+  return all.length > 0 ? recordsOfType(all, queryType) : undefined
+}
+
+function recordsOfType(all: readonly Address[], queryType: string): Address[] {
   const type = queryType === 'AAAA' ? 'AAAA' : 'A'
   if (!matchesQueryType(type, queryType)) return []
   const ofFamily = all.filter(({ family }) => family === (type === 'A' ? 4 : 6))

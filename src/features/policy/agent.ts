@@ -75,8 +75,10 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   }
 }
 
-export const traceFlow: FlowTraceHook = ({ from, to, port }, { policy, own, ipam }) => {
-  const host = [...own.nextHops, ...ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
+export const traceFlow: FlowTraceHook = ({ from, to, port }, { policy, own, ipam, isolate }) => {
+  const gateways = ipam.subnets.map(({ prefix }) => gatewayOf(prefix))
+  const all = [...own.nextHops, ...gateways]
+  const host = { ingress: all, egress: isolate === 'projects' ? gateways : all }
   const connection = { server: to, ...(port && { port }) }
   const [leaving, arriving] = [
     { direction: 'egress', own: from, peer: to } as const,
@@ -87,7 +89,7 @@ export const traceFlow: FlowTraceHook = ({ from, to, port }, { policy, own, ipam
       explainPolicy(policy, {
         ...connection,
         ...end,
-        isPeerThisHost: includesAddress(host, end.peer),
+        isPeerThisHost: includesAddress(host[end.direction], end.peer),
       }),
   )
   return { leaving, arriving }

@@ -17,7 +17,7 @@ function withDocker(names: string) {
     const endpoints = Object.entries(places).map(([network, address]) => {
       return {
         network,
-        isDefault: network === 'bridge',
+        networkName: network,
         addresses: [address],
         mac: '',
         aliases: [],

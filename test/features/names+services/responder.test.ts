@@ -17,6 +17,8 @@ const full = (name: string): string => `${name}.starling.internal`
 test("a service's name gives its address, in its project even before the asker's other networks", async () => {
   const onOwnNetwork = {
     leased: undefined,
+    resolvers: [],
+    hasNeighbour: () => false,
     resolve: (name: string) => (name === 'api' ? [parseAddressOrThrow('192.0.2.3')] : []),
   }
   const docker = { ...emptyDockerContainersView, containerAt: () => onOwnNetwork }

@@ -19,6 +19,7 @@ export interface TraceStep {
     | 'neighbour'
     | 'reply'
     | 'fast-path'
+    | 'resolver'
   readonly verdict: TraceStepVerdict
   readonly message: string
   readonly mend: string

@@ -65,7 +65,7 @@ function manualInstructions(status: StatusResponse): string[] {
   if (!address) return []
   return [
     `Docker's containers find each other by name with --dns ${address}.`,
-    'docs/guides/docker.md has the lines for Compose.',
+    'For a Compose file, use starling compose: see docs/guides/docker.md.',
   ]
 }
 

@@ -1,9 +1,9 @@
 /** Manages containers, volumes and plugins through dockerd's API. */
 
-import { readFile } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { createDockerClient, ignoreNotFound } from '../../docker/docker-client.ts'
+import { readOwnContainerId } from '../../docker/dockerd.ts'
 import { defaultDockerSocket } from '../layout.ts'
 
 /** The part of Docker's description of a container that an installation reads. */
@@ -57,9 +57,7 @@ export function connectToDockerd(socket = defaultDockerSocket) {
     inspect,
     /** Returns undefined if this process runs in no container of this dockerd. */
     async inspectOwnContainer(): Promise<Container | undefined> {
-      // The host name does not tell, because a container on the host's network has the host's.
-      const mounts = await readFile('/proc/self/mountinfo', 'utf8')
-      const id = /\/([0-9a-f]{64})\/(hostname|hosts|resolv\.conf) \/etc\//.exec(mounts)?.[1]
+      const id = await readOwnContainerId()
       return id === undefined ? undefined : inspect(id)
     },
     info,

@@ -1,5 +1,6 @@
 /** Reads which service a container belongs to, and what its labels ask for. */
 
+import { networksLabelKey } from '../../../core/addresses/declared-networks.ts'
 import { toDnsNames } from '../../../core/addresses/dns-names.ts'
 import {
   isPortOrPortRange,
@@ -70,7 +71,7 @@ export function parseServiceLabels(
 /** Returns an error message if the container has a `starling.` label that no feature knows. */
 export function describeUnknownLabel({ labels = [] }: Workload): string | undefined {
   const known = Object.values(labelKeysByFeature).flat()
-  const [key] = labels.find(([each]) => !known.includes(each)) ?? []
+  const [key] = labels.find(([each]) => each !== networksLabelKey && !known.includes(each)) ?? []
   return key && `${key.slice(0, 80)} is unknown: write one of ${known.join(', ')}`
 }
 

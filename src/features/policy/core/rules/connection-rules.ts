@@ -287,8 +287,23 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
-  return [untracked, { name: direction, base, rules }]
+  const toHost =
+    direction === 'egress' && layout.mode === 'projects' ? [buildToHostChain(layout)] : []
+  return [untracked, { name: direction, base, rules }, ...toHost]
 }
+
+/** As on an internal network of Docker, a container reaches its gateway, but no other address of its host. */
+const buildToHostChain = ({ bridge, pools }: PolicyRuleInputs): NftTableChain => ({
+  name: 'egress_to_host',
+  base: 'type filter hook input priority filter',
+  rules: [
+    `iifname != "${bridge}" accept`,
+    ...pools.map(({ family, text }) => {
+      const ip = nftKeywordByFamily[family]
+      return `ct direction original ${ip} daddr != ${text} ${ip} saddr @${isolationSetName('egress', family)} drop`
+    }),
+  ],
+})
 
 /**
  * Builds rules that drop packets to unleased addresses in this host's subnets. Without the rules, a packet would wait

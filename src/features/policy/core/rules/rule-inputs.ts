@@ -43,7 +43,7 @@ export interface ContainerWithPolicy extends ContainerNetworkPolicy {
   readonly port: BridgePort | undefined
   /**
    * The MAC address that identifies the container until its bridge port is found. Set only if the container's outbound
-   * traffic is unrestricted.
+   * traffic is unrestricted, or if Docker starts it, which does not wait for the port to be found.
    */
   readonly expectedMac?: string
   /**
@@ -89,12 +89,13 @@ export function buildLocalContainer(
   },
 ): LocalContainer {
   const { port, siblings, isBlockedAfterReuse } = found
-  const [{ mac, workload }] = leases
+  const [{ mac, workload, attachment }] = leases
   // Ignore the container's addresses on other networks (`sideAddresses`) while its starling address is blocked,
   // because SNAT would translate them to the blocked address.
   const otherAddressStrings =
     (port && !isBlockedAfterReuse ? workload?.sideAddresses : undefined) ?? []
-  const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
+  const maySendEarly = !isolation.egress.rules || attachment.door === 'docker'
+  const isExpected = mac !== '' && maySendEarly && leases.every((each) => !each.port)
   return {
     ...isolation,
     leases,

@@ -27,6 +27,13 @@ export function encodeProjectName({ project, namespace }: Workload): string | un
 }
 
 /**
+ * Encodes a declared network, as in `+shop_back`. Older agents take the word for a name, which no label can match as
+ * long as it has no `%`.
+ */
+export const encodeNetworkName = (name: string): string =>
+  `+${escapeName(name).replaceAll('%', '+')}`
+
+/**
  * Returns the names by which a `starling.allow` label can refer to the container. The project's name is not included.
  */
 export function encodeContainerNames(workload: Workload): string[] {

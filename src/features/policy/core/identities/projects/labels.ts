@@ -1,5 +1,9 @@
 /** Parses a container's `starling.allow` and `starling.routes` labels. */
 
+import {
+  networksLabelKey,
+  parseDeclaration,
+} from '../../../../../core/addresses/declared-networks.ts'
 import { clusterDomain } from '../../../../../core/addresses/dns-names.ts'
 import {
   isPortOrPortRange,
@@ -48,6 +52,10 @@ export function parsePolicyLabels(labels: readonly Label[]): PolicyLabels | Labe
   const routes: Prefix[] = []
   for (const [key, value] of labels) {
     if (labelKeysByFeature.services.includes(key)) continue
+    if (key === networksLabelKey) {
+      if (parseDeclaration(value)) continue
+      return { mistake: `${key} is malformed: leave it to starling compose` }
+    }
     if (key === 'starling.allow') allowed ??= []
     else if (key !== 'starling.routes')
       return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }

@@ -6,12 +6,22 @@
  * - The line starts with the container's addresses.
  * - `@shop` is its project and `db.shop` is its name, both spelled as in DNS.
  * - `=` marks an original spelling, as in `=@Shop`. It appears only if it differs, and then takes precedence.
+ * - `+` marks a network that a Compose file has given the container, as in `+shop_back`.
  */
 
+import {
+  declarationOf,
+  spanningNetworksOf,
+} from '../../../../../core/addresses/declared-networks.ts'
 import { isDnsName } from '../../../../../core/addresses/dns-names.ts'
 import type { Lease } from '../../../../../core/addresses/lease.ts'
 import { memoized } from '../../../../../core/step/memoized.ts'
-import { encodeContainerNames, encodeProjectName, toAllowlistName } from './encoded-names.ts'
+import {
+  encodeContainerNames,
+  encodeNetworkName,
+  encodeProjectName,
+  toAllowlistName,
+} from './encoded-names.ts'
 
 /**
  * Marks container data that came from an older agent. Its names are normalized for DNS, and their original spelling is
@@ -33,6 +43,8 @@ export interface ProjectMember {
   readonly exactNames: readonly string[]
   /** The container's names, normalized for DNS. Its project is included with an `@` prefix, such as `@shop`. */
   readonly dnsNames: readonly string[]
+  /** The container's declared networks, encoded. */
+  readonly networks: readonly string[]
 }
 
 /**
@@ -48,7 +60,9 @@ export const serializeProjectMember = memoized((leases: readonly Lease[]): strin
 
 export function parseProjectMember(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const dnsNames = all.filter((word) => !word.startsWith('=') && word !== legacyNameMarker)
+  const dnsNames = all.filter(
+    (word) => !word.startsWith('=') && !isEncodedNetwork(word) && word !== legacyNameMarker,
+  )
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
@@ -58,8 +72,11 @@ export function parseProjectMember(line: string): ProjectMember {
     exactNames:
       exact.length === 0 ? dnsNames : [...exact, ...dnsNames.filter((word) => !isReplaced(word))],
     dnsNames,
+    networks: all.filter(isEncodedNetwork),
   }
 }
+
+const isEncodedNetwork = (word: string): boolean => word.startsWith('+')
 
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
@@ -88,7 +105,7 @@ export function extractSearchKeys(page: string): string[] {
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
       if (isEncodedProjectName(word)) keys.push(searchKeyForProject(word, { isExact }))
-      keys.push(searchKeyForName(word))
+      keys.push(isEncodedNetwork(word) ? word : searchKeyForName(word))
     }
   }
   return keys
@@ -101,7 +118,15 @@ export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefin
 export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
   ...encodeProjectSpellings(lease),
   ...encodeNameSpellings(lease),
+  ...encodeNetworks(lease),
 ])
+
+function encodeNetworks({ workload }: Lease): string[] {
+  const declaration = workload && declarationOf(workload)
+  return declaration
+    ? spanningNetworksOf(declaration).map(({ name }) => encodeNetworkName(name))
+    : []
+}
 
 function encodeProjectSpellings(lease: Lease): string[] {
   const exact = encodeProjectName(lease.workload ?? {})

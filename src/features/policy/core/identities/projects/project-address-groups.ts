@@ -18,7 +18,12 @@ import type { NodeId } from '../../../../../core/records/record.ts'
 import { type AddressGroup, AddressGroups } from '../../allowed/address-groups.ts'
 import { nodeOwningAddress } from '../address-owner.ts'
 import type { CachedMemberGuard } from './cached-member-guard.ts'
-import { decodeProjectNameForDisplay, encodedNameEquals, toAllowlistName } from './encoded-names.ts'
+import {
+  decodeProjectNameForDisplay,
+  encodedNameEquals,
+  encodeNetworkName,
+  toAllowlistName,
+} from './encoded-names.ts'
 import {
   extractSearchKeys,
   isEncodedProjectName,
@@ -66,6 +71,7 @@ export class ProjectAddressGroups {
    */
   readonly #groupsByKey = new Map<string, Map<AddressGroup, number>>()
   readonly #exactMatches = new WeakMap<AddressGroup, ExactMatchState>()
+  readonly #networkGroups = new WeakSet<AddressGroup>()
   #mayHaveMovedAddresses = false
   #hadKeepers = false
 
@@ -103,6 +109,21 @@ export class ProjectAddressGroups {
       group.title = name.toLowerCase()
     }
     return this.#addReference(group, [name.toLowerCase()])
+  }
+
+  /**
+   * Acquires a reference to the group of a declared network. If that is the default network of `encodedProject`, the
+   * group also has the project's containers that declare no networks.
+   */
+  acquireNetworkGroup(name: string, encodedProject: string | undefined): AddressGroupReference {
+    const word = encodeNetworkName(name)
+    const keys = encodedProject
+      ? [word, encodedProject, searchKeyForProject(encodedProject, { isExact: false })]
+      : [word]
+    const group = this.groups.acquire(`network ${keys.join(' ')}`)
+    group.title = `network ${name}`
+    this.#networkGroups.add(group)
+    return this.#addReference(group, keys)
   }
 
   release({ group, keys }: AddressGroupReference): void {
@@ -223,7 +244,16 @@ export class ProjectAddressGroups {
     const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.pageById(place)
     if (!page || this.#groupsByKey.size === 0) return added
+    const add = (group: AddressGroup, addresses: readonly Address[]): void => {
+      const all = added.get(group) ?? new Set()
+      for (const address of addresses)
+        if (this.#cachedMembers.admits(page.node, group, address)) all.add(address.text)
+      added.set(group, all)
+    }
     for (const member of splitPageIntoLines(page.text).map(parseProjectMember)) {
+      for (const word of member.networks)
+        for (const group of this.#groupsByKey.get(word)?.keys() ?? [])
+          add(group, this.#filterRoutedTo(page.node, member.addresses))
       for (const word of member.exactNames) {
         const projects = isEncodedProjectName(word)
           ? this.#groupsByKey.get(searchKeyForProject(word, member))
@@ -232,13 +262,11 @@ export class ProjectAddressGroups {
         const addresses = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
         if (addresses.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
+          if (member.networks.length > 0 && this.#networkGroups.has(group)) continue
           const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
           if (encodedNameEquals(word, group.text)) spelling?.pageIds.add(place)
           else if (spelling?.hasExactMatch) continue
-          const all = added.get(group) ?? new Set()
-          for (const address of addresses)
-            if (this.#cachedMembers.admits(page.node, group, address)) all.add(address.text)
-          added.set(group, all)
+          add(group, addresses)
         }
       }
     }

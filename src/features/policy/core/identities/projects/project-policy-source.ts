@@ -1,10 +1,19 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
 import {
+  declarationOf,
+  defaultNetworkOf,
+  isConfined,
+  isInternalOnly,
+  type NetworkDeclaration,
+  spanningNetworksOf,
+} from '../../../../../core/addresses/declared-networks.ts'
+import {
   type ContainerLeases,
   isPlaceholderLease,
   type Lease,
 } from '../../../../../core/addresses/lease.ts'
+import type { Workload } from '../../../../../core/addresses/workload.ts'
 import type {
   Base,
   FeatureStateMachineFactory,
@@ -22,6 +31,7 @@ import type { AddressGroups } from '../../allowed/address-groups.ts'
 import {
   type AllowRule,
   type ContainerNetworkPolicy,
+  type IngressOrEgressPolicy,
   type PolicyPeer,
   unrestrictedPolicy,
 } from '../../allowed/network-policy.ts'
@@ -55,6 +65,7 @@ interface ComputedIsolation {
 interface PeerFactory {
   project(word: string, dnsWord: string | undefined): PolicyPeer
   named(name: string): PolicyPeer
+  network(name: string, defaultOfProject: string | undefined): PolicyPeer
 }
 
 class ProjectPolicySource implements PolicySource {
@@ -183,13 +194,36 @@ class ProjectPolicySource implements PolicySource {
       groupReferences.push(use)
       return { kind: 'group', group: use.group }
     }
-    const isolation = isolationOf(leases, this.#legacyHosts, {
+    const peers: PeerFactory = {
       project: (word, dnsWord) => peerOf(this.#members.acquireProjectGroup(word, dnsWord)),
       named: (name) => peerOf(this.#members.acquireNameGroup(name)),
-    })
+      network: (name, project) => peerOf(this.#members.acquireNetworkGroup(name, project)),
+    }
+    const isolation = leases.every(isMetadataComplete)
+      ? isolationOf(leases, this.#legacyHosts, peers)
+      : this.#isolationBeforeDescription(leases)
     const classified = { isolation, groupReferences }
     this.#isolationCache.set(leases, classified)
     return classified
+  }
+
+  #isolationBeforeDescription([lease]: ContainerLeases): ContainerNetworkPolicy {
+    const reason = 'its runtime has not described it'
+    const mayBeInternal =
+      lease.attachment.door !== 'cni' &&
+      this.#base.featureViews.declaredNetworks?.expectedKindOf(lease) === 'internal'
+    const blocks = this.#context.config.pools.map(({ prefix }) => ({ prefix, except: [] }))
+    const toCluster: AllowRule = {
+      peers: [{ kind: 'blocks', blocks }],
+      ports: 'all',
+      by: 'its runtime',
+    }
+    return {
+      name: displayNameOf(lease),
+      identity: undefined,
+      ingress: { rules: [], reason },
+      egress: mayBeInternal ? { rules: [toCluster], reason } : openEgress,
+    }
   }
 
   #publishMembers(containers: readonly ContainerLeases[]): void {
@@ -219,7 +253,9 @@ const allowPublishedPorts: AllowRule = {
   ports: 'all',
   by: 'its runtime',
 }
-const egress = unrestrictedPolicy('projects limit only who calls a container')
+const openEgress = unrestrictedPolicy('projects limit only who calls a container')
+
+const displayNameOf = ({ naming, address }: Lease): string => naming?.names[0] ?? address.text
 
 function isolationOf(
   leases: ContainerLeases,
@@ -228,33 +264,30 @@ function isolationOf(
 ): ContainerNetworkPolicy {
   const [lease] = leases
   const { workload = {} } = lease
-  const name = lease.naming?.names[0] ?? lease.address.text
-  if (!leases.every(isMetadataComplete)) {
-    const ingress = { rules: [], reason: 'its runtime has not described it' }
-    return { name, identity: undefined, ingress, egress }
-  }
   const project = encodeProjectName(workload)
   const { labels: own = [], imageLabels = [] } = workload
   const ignored = imageLabels.map(([key]) => key)
-  const facts = { name, identity: identityOf(lease), egress, ignored }
-  const rules: AllowRule[] = [allowPublishedPorts]
-  if (project) {
+  const declaration = declarationOf(workload)
+  const declared = declaration && policyOfNetworks(declaration, workload, groups)
+  const egress = declared?.egress ?? openEgress
+  const facts = { name: displayNameOf(lease), identity: identityOf(lease), egress, ignored }
+  const rules: AllowRule[] = [...(declared?.ingress.rules ?? [allowPublishedPorts])]
+  if (project && !declared) {
     const peers = [groups.project(project, formatProjectForOlderAgents(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
   }
   // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
   // access, and a container without a project accepts everything by default, so the label can only restrict access.
-  const restrictingImageLabels = project
-    ? []
-    : imageLabels.filter(([key]) => key === 'starling.allow')
+  const restrictingImageLabels =
+    project || declared ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parsePolicyLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
   )
   if ('mistake' in labels)
     return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
   const { allowed, routes } = labels
-  if (!project && !allowed)
+  if (!project && !declared && !allowed)
     return {
       ...facts,
       routes,
@@ -265,7 +298,31 @@ function isolationOf(
   const reason = project
     ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
     : 'it has the label starling.allow'
-  return { ...facts, routes, ingress: { rules, reason } }
+  return { ...facts, routes, ingress: { rules, reason: declared?.ingress.reason ?? reason } }
+}
+
+/** As in Docker, a container with only internal networks has neither a way out nor published ports. */
+function policyOfNetworks(
+  declaration: NetworkDeclaration,
+  workload: Workload,
+  groups: PeerFactory,
+): Record<'ingress' | 'egress', IngressOrEgressPolicy> {
+  const names = spanningNetworksOf(declaration).map(({ name }) => name)
+  const rules = names.map((name): AllowRule => {
+    const isDefault = name === defaultNetworkOf(workload.project ?? '')
+    const peer = groups.network(name, isDefault ? encodeProjectName(workload) : undefined)
+    return { peers: [peer], ports: 'all', by: `the network ${name}` }
+  })
+  const reason = `a caller must share its network ${names.join(' or ')}`
+  return {
+    ingress: {
+      rules: isInternalOnly(declaration) ? rules : [...rules, allowPublishedPorts],
+      reason,
+    },
+    egress: isConfined(declaration)
+      ? { rules, reason: `a server must share its internal network ${names.join(' or ')}` }
+      : openEgress,
+  }
 }
 
 const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')

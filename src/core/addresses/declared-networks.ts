@@ -1,0 +1,77 @@
+/** The label that lists the networks which a Compose file gives a container. Names and policy follow it. */
+
+import { memoized } from '../step/memoized.ts'
+import type { Workload } from './workload.ts'
+
+export const networksLabelKey = 'starling.networks'
+
+/** The label's value, which is JSON. */
+export interface NetworkDeclaration {
+  /** In the order in which Docker would search them for a name. */
+  readonly networks: readonly DeclaredNetwork[]
+  readonly hostname?: string | undefined
+  /** Names that only this container resolves. */
+  readonly links?: readonly (readonly [alias: string, target: string])[] | undefined
+  /** True if the container has resolvers of its own for outside names. */
+  readonly hasOwnDns?: true | undefined
+  /** True if Docker resolves the container's names for the other containers of its host, even without the agent. */
+  readonly hasLocalAliases?: true | undefined
+  /** The container's MAC address, if it is a marked one. */
+  readonly mac?: string | undefined
+  /** Differs for each host and image. A label counts as inherited if the image has the same value. */
+  readonly salt?: string | undefined
+}
+
+export interface DeclaredNetwork {
+  /** Docker's name for the network, such as `shop_default`. It means the same network on all hosts. */
+  readonly name: string
+  readonly aliases: readonly string[]
+  readonly isInternal?: true | undefined
+  /** True if the containers of one host call each other at the addresses that Docker has given them. */
+  readonly isFixed?: true | undefined
+  /** True if the network does not span hosts, so that only Docker connects its containers. */
+  readonly isLocal?: true | undefined
+}
+
+/** Reads only the operator's label, never the image's. */
+export const declarationOf = memoized(({ labels = [] }: Workload) => {
+  const [, text] = labels.find(([key]) => key === networksLabelKey) ?? []
+  return text === undefined ? undefined : parseDeclaration(text)
+})
+
+export const spanningNetworksOf = ({ networks }: NetworkDeclaration): DeclaredNetwork[] =>
+  networks.filter(({ isLocal }) => !isLocal)
+
+export const isInternalOnly = ({ networks }: NetworkDeclaration): boolean =>
+  networks.every(({ isInternal }) => isInternal)
+
+/** True if the container must not leave through starling's network. A local network may still lead outside. */
+export const isConfined = (declaration: NetworkDeclaration): boolean =>
+  spanningNetworksOf(declaration).every(({ isInternal }) => isInternal)
+
+/** Docker tells a container's MAC address before its start, and its labels only afterwards. */
+export const macPrefixByKind = { member: '06:53:4d', internal: '06:53:49' } as const
+
+export const kindOfMac = (mac: string): keyof typeof macPrefixByKind | undefined =>
+  (['member', 'internal'] as const).find((kind) => mac.startsWith(macPrefixByKind[kind]))
+
+/** A project's containers without the label count as being on this network. */
+export const defaultNetworkOf = (project: string): string => `${project}_default`
+
+/** Returns undefined if the text is malformed. */
+export function parseDeclaration(text: string): NetworkDeclaration | undefined {
+  try {
+    const declaration: NetworkDeclaration = JSON.parse(text)
+    const { networks, hostname = '', links = [], salt = '' } = declaration
+    const isValid =
+      areStrings([hostname, salt]) &&
+      networks.every(({ name, aliases }) => areStrings([name]) && areStrings(aliases)) &&
+      links.every((link) => areStrings(link) && link.length === 2)
+    return isValid ? declaration : undefined
+  } catch {
+    return undefined
+  }
+}
+
+const areStrings = (values: readonly unknown[]): boolean =>
+  values.every((value) => typeof value === 'string' && value.isWellFormed())

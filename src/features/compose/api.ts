@@ -1,0 +1,77 @@
+/** Implements the calls that `starling compose` makes. */
+
+import type { FeatureApi } from '../../api/feature.ts'
+import { CallRefusedError } from '../../api/grpc-handlers.ts'
+import { readProto } from '../../api/read-proto.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
+import files from './proto/files.json' with { type: 'json' }
+import type { AssignComposeRequest } from './proto/starling.ts'
+
+export const protoDefinition = {
+  descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
+  files,
+}
+
+declare module '../../ports/offers.ts' {
+  interface ApisOfferedByFeatures {
+    compose?: {
+      /** Says why the services that this host was given are unknown. */
+      readError(): Promise<string | undefined>
+      /** Undefined until Docker has answered. */
+      directoryOnHost(): Promise<string | undefined>
+      assign(request: AssignComposeRequest): Promise<void>
+    }
+  }
+}
+
+export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl, offers }) => {
+  const requireFeature = async () => {
+    const { compose, names, self } = agentControl.view()
+    const { compose: host } = offers
+    if (!compose || !names || !host)
+      throw new CallRefusedError('dns-off', 'this agent keeps no names: run starling set dns=true')
+    const error = await host.readError()
+    if (error) throw new CallRefusedError('compose-refused', error)
+    return { compose, host, self }
+  }
+  return {
+    ComposeProject: async ({ project, services, networks }) => {
+      const { compose, host, self } = await requireFeature()
+      const directory = (await host.directoryOnHost()) ?? ''
+      return {
+        placements: services.flatMap((service) =>
+          compose
+            .placementsOf({ project, service })
+            .map(({ node, nodeName, state }) => ({ service, nodeName, state, own: node === self })),
+        ),
+        internalNetworks: networks.filter((network) => compose.isInternal(network)),
+        unprotected: compose.whyUnprotected() ?? '',
+        complete: compose.isComplete && directory !== '',
+        directory,
+      }
+    },
+    AssignCompose: async (request) => {
+      const { host } = await requireFeature()
+      // The names become part of file names.
+      const services = [...request.add, ...request.mounts.map(({ service }) => service)]
+      if (!request.mounts.every(({ kind }) => kind === 'resolv' || kind === 'hosts'))
+        throw new CallRefusedError('usage', 'the kind of a mounted file must be resolv or hosts')
+      if (!/^[\w-]+$/.test(request.project) || !services.every((name) => /^[\w.-]+$/.test(name)))
+        throw new CallRefusedError(
+          'usage',
+          'use only letters, digits, _ and - in the names of projects and services',
+        )
+      await host.assign(request).catch((thrown) => {
+        throw new CallRefusedError(
+          'unwritable',
+          `the agent cannot store the project (${errorMessageOf(thrown)}): check its disk`,
+        )
+      })
+      return {}
+    },
+  }
+}
+
+export const mutatingCalls = ['AssignCompose'] as const
+
+export const buildStatusFields: FeatureApi['buildStatusFields'] = () => ({})

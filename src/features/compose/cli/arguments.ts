@@ -1,0 +1,99 @@
+/** Splits a command line of `docker compose`, only as far as is needed to find its files and services. */
+
+import { parseArgs } from 'node:util'
+
+export interface Option {
+  /** The long name, if the option is one of those below. */
+  readonly name: string
+  readonly value: string | undefined
+}
+
+export interface Invocation {
+  readonly globals: readonly Option[]
+  readonly command: string
+  readonly options: readonly Option[]
+  /** The services. For `run`, one service and its command line. */
+  readonly operands: readonly string[]
+}
+
+/** The options that take a value, each with its letter if it has one. */
+const globalOptions =
+  'ansi env-file file/f insecure-registry parallel profile progress project-directory project-name/p workdir'
+const optionsByCommand: ReadonlyMap<string, string> = new Map([
+  ['up', 'attach exit-code-from no-attach pull scale timeout/t wait-timeout'],
+  ['create', 'pull scale'],
+  ['start', 'wait-timeout'],
+  ['restart', 'timeout/t'],
+  [
+    'run',
+    'cap-add cap-drop entrypoint env/e env-from-file label/l labels name publish/p pull user/u volume/v volumes workdir/w',
+  ],
+  ['config', 'format hash output/o'],
+  ['down', 'rmi timeout/t'],
+])
+
+export function parseInvocation(args: readonly string[]): Invocation {
+  const {
+    options: globals,
+    operands: [written = '', ...rest],
+  } = split(args, globalOptions, 'first-operand')
+  const command = written === 'convert' ? 'config' : written
+  const { options, operands } = split(
+    rest,
+    optionsByCommand.get(command) ?? '',
+    command === 'run' ? 'first-operand' : 'end',
+  )
+  return { globals, command, options, operands }
+}
+
+export const hasFlag = (options: readonly Option[], ...names: string[]): boolean =>
+  options.some(({ name, value = 'true' }) => names.includes(name) && /^(1|t)/i.test(value))
+
+export const isDryRun = ({ globals, options }: Invocation): boolean =>
+  hasFlag([...globals, ...options], 'dry-run')
+
+export const valuesOf = (options: readonly Option[], wanted: string): string[] =>
+  options.flatMap(({ name, value = '' }) => (name === wanted ? value : []))
+
+export const withoutOptions = (options: readonly Option[], ...names: string[]): Option[] =>
+  options.filter(({ name }) => !names.includes(name))
+
+export const toWords = (options: readonly Option[]): string[] =>
+  options.map(
+    ({ name, value }) =>
+      `${name.length > 1 ? '--' : '-'}${name}${value === undefined ? '' : `=${value}`}`,
+  )
+
+function split(
+  args: readonly string[],
+  withValue: string,
+  optionsUntil: 'first-operand' | 'end',
+): Pick<Invocation, 'options' | 'operands'> {
+  const known = withValue.split(' ').map((each) => {
+    const [name = '', short] = each.split('/')
+    return [name, { type: 'string', ...(short && { short }) }] as const
+  })
+  const longNameOf = (letter: string) =>
+    known.find(([, { short }]) => short === letter)?.[0] ?? letter
+  const { tokens } = parseArgs({
+    args: [...args],
+    options: Object.fromEntries(known),
+    strict: false,
+    tokens: true,
+  })
+  const options: Option[] = []
+  const operands: string[] = []
+  for (const [index, [first, ...others]] of Map.groupBy(tokens, (token) => token.index)) {
+    if (first?.kind === 'positional' && optionsUntil === 'first-operand')
+      return { options, operands: args.slice(index) }
+    if (first?.kind === 'positional') operands.push(first.value)
+    if (first?.kind !== 'option') continue
+    // Node does not know the form `-f=FILE`.
+    const [, letter, written] = /^-(\w)=(.*)$/s.exec(args[index] ?? '') ?? []
+    if (letter) options.push({ name: longNameOf(letter), value: written })
+    else
+      for (const each of [first, ...others])
+        if (each.kind === 'option') options.push({ name: each.name, value: each.value })
+  }
+  return { options, operands }
+}

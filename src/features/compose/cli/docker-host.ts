@@ -1,0 +1,113 @@
+/** Reads the facts about this host's Docker that a plan depends on. */
+
+import { readFile } from 'node:fs/promises'
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import { CommandError } from '../../../cli/session.ts'
+import { networksLabelKey } from '../../../core/addresses/declared-networks.ts'
+import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
+import { ipamDriverName } from '../../docker/cli/network-command.ts'
+import { createDockerClient } from '../../docker/docker-client.ts'
+import { daemonJsonPath } from '../../docker/dockerd.ts'
+import { composeLabelKey } from '../../docker/workload.ts'
+import type { HostFacts } from '../core/plan/networks.ts'
+import { type ListedContainer, listContainers } from '../list-containers.ts'
+
+export interface DockerFacts extends Omit<HostFacts, 'node' | 'gateways' | 'internalNetworks'> {
+  readonly dockerSocket: string
+  readonly containers: readonly ListedContainer[]
+}
+
+interface ListedNetwork {
+  readonly Name: string
+  readonly Driver: string
+  readonly Internal: boolean
+  readonly EnableIPv6: boolean
+  readonly IPAM: {
+    readonly Driver: string
+    readonly Config: readonly { readonly Gateway?: string }[] | null
+  }
+  readonly Options: Readonly<Record<string, string>> | null
+}
+
+/** Refuses a context, because Compose would then talk to another dockerd than the agent does. */
+async function findDockerSocket(): Promise<string> {
+  const { DOCKER_HOST, DOCKER_CONTEXT, DOCKER_CONFIG = join(homedir(), '.docker') } = process.env
+  const { currentContext } = parseObjectOrEmpty(
+    await readOrEmpty(join(DOCKER_CONFIG, 'config.json')),
+  )
+  const context = DOCKER_CONTEXT || currentContext || 'default'
+  if (DOCKER_HOST ? !DOCKER_HOST.startsWith('unix://') : context !== 'default')
+    throw new CommandError(
+      'usage',
+      `docker is set to ${DOCKER_HOST || `the context ${context}`}: run starling compose on that host, or set DOCKER_HOST=${defaultHost}`,
+    )
+  return (DOCKER_HOST || defaultHost).slice('unix://'.length)
+}
+
+export async function readDockerFacts(project: string): Promise<DockerFacts> {
+  const dockerSocket = await findDockerSocket()
+  const engine = createDockerClient(`unix://${dockerSocket}`)
+  const daemon = parseObjectOrEmpty(await readOrEmpty(daemonJsonPath))
+  const [networks, containers, resolver, dockerVersion] = await Promise.all([
+    engine.call('GET', '/networks') as Promise<ListedNetwork[]>,
+    listContainers(engine),
+    readDefaultResolver(daemon),
+    engine.version(),
+  ])
+  const network = networks.find(({ IPAM }) => IPAM.Driver === ipamDriverName)?.Name
+  if (!network)
+    throw new CommandError(
+      'compose-refused',
+      "Docker lacks starling's network: run starling docker network starling",
+    )
+  // The project's own members count, or a neighbour's leaving would recreate them.
+  const keepsItsNetworks = ({ Labels }: ListedContainer): boolean =>
+    (Labels?.[composeLabelKey('project')] === project) ===
+    (Labels?.[networksLabelKey] !== undefined)
+  return {
+    network,
+    resolver,
+    dockerSocket,
+    containers,
+    dockerVersion,
+    hostGateways:
+      asStrings(daemon['host-gateway-ips'] ?? [daemon['host-gateway-ip']]) ??
+      networks
+        .find(({ Name }) => Name === 'bridge')
+        ?.IPAM.Config?.flatMap(({ Gateway }) => Gateway ?? []) ??
+      [],
+    dockerNetworks: new Map(
+      networks.map(({ Name, Driver, Internal, EnableIPv6, Options }) => [
+        Name,
+        {
+          name: Name,
+          driver: Driver,
+          internal: Internal,
+          enable_ipv6: EnableIPv6,
+          driver_opts: Options ?? {},
+        },
+      ]),
+    ),
+    sharedNetworks: containers.filter(keepsItsNetworks).flatMap(networksOf),
+  }
+}
+
+const defaultHost = 'unix:///var/run/docker.sock'
+
+const readOrEmpty = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
+
+const networksOf = ({ NetworkSettings }: ListedContainer): string[] =>
+  Object.keys(NetworkSettings.Networks ?? {})
+
+async function readDefaultResolver(daemon: JsonObject): Promise<HostFacts['resolver']> {
+  const file = await readOrEmpty('/etc/resolv.conf')
+  const linesOf = (pattern: RegExp) =>
+    Array.from(file.matchAll(pattern), ([, words]) => words?.match(/\S+/g) ?? [])
+  return {
+    dns: asStrings(daemon.dns) ?? [],
+    dns_search:
+      asStrings(daemon['dns-search']) ?? linesOf(/^(?:search|domain)([^#;\n]*)/gm).at(-1) ?? [],
+    dns_opt: asStrings(daemon['dns-opts']) ?? linesOf(/^options([^#;\n]*)/gm).flat(),
+  }
+}

@@ -1,0 +1,84 @@
+/** Finds members and services in the lists of all nodes. */
+
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
+import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
+import { splitPageIntoLines } from '../../../core/lists/pages.ts'
+import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
+import type { NodeId } from '../../../core/records/record.ts'
+import { internalWord, nameWord, serviceWord } from './list.ts'
+
+export interface Member {
+  readonly project: string
+  /** Empty if the member's host is down. */
+  readonly addresses: readonly Address[]
+}
+
+export interface Placement {
+  readonly node: NodeId
+  readonly state: string
+}
+
+const membersPerLookupMax = 128
+
+export class Directory {
+  readonly index = new InvertedIndex(searchKeysIn)
+  readonly #base: Base
+
+  constructor(base: Base) {
+    this.#base = base
+  }
+
+  /** `turn` varies the result if very many members share the name. */
+  membersNamed(name: Record<'network' | 'name', string>, turn = 0): Member[] {
+    const members: Member[] = []
+    for (const { node, words } of this.#linesWith(nameWord(name), turn)) {
+      const [texts = '', project = ''] = words
+      // A node may publish names only for its own addresses.
+      const addresses = (this.#isHostGone(node) ? [] : texts.split(',', 2))
+        .flatMap((text) => parseAddressFast(text) ?? [])
+        .filter((address) => this.#base.featureViews.names?.ownerOf(address) === node)
+      if (members.push({ project, addresses }) === membersPerLookupMax) break
+    }
+    return members
+  }
+
+  /** Finds the containers of a project that are on starling's network without being members. */
+  nonMembersNamed({ project, name }: Record<'project' | 'name', string>, turn = 0): Address[] {
+    const { names } = this.#base.featureViews
+    const found =
+      names?.resolve({ name: `${name.toLowerCase()}.${project}`, project: '' }, turn) ?? []
+    return found.filter(({ text }) => this.#linesWith(text).next().done)
+  }
+
+  placementsOf(service: Record<'project' | 'service', string>): Placement[] {
+    return Array.from(this.#linesWith(serviceWord(service)), ({ node, words: [, state = ''] }) => ({
+      node,
+      state: this.#isHostGone(node) ? 'host-down' : state,
+    }))
+  }
+
+  isInternal(network: string): boolean {
+    return !this.#linesWith(internalWord(network)).next().done
+  }
+
+  *#linesWith(word: string, turn = 0): Generator<{ node: NodeId; words: string[] }> {
+    const ids = this.index.pagesContaining(word)
+    for (let at = 0; at < ids.length; at += 1) {
+      const page = this.index.pageById(ids[(at + turn) % ids.length] ?? 0)
+      if (!page) continue
+      for (const line of splitPageIntoLines(page.text))
+        if (line.includes(word) && searchKeysIn(line).includes(word))
+          yield { node: page.node, words: line.split(' ') }
+    }
+  }
+
+  #isHostGone(node: NodeId): boolean {
+    return isHostGone(this.#base.liveness.stateOf(node))
+  }
+}
+
+function searchKeysIn(text: string): string[] {
+  return text.split(/[ ,\n]/)
+}

@@ -1,0 +1,80 @@
+/** The files that take the place of Docker's own in a member's containers. */
+
+import { clusterDomain } from '../../../../core/addresses/dns-names.ts'
+import { formatHostsFile, needsOwnHostsFile } from '../hosts-file.ts'
+import { agentDomain, localDomainOf } from '../search-domains.ts'
+import { isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
+
+export const mountTargets = { resolv: '/etc/resolv.conf', hosts: '/etc/hosts' } as const
+
+export interface MountedFile {
+  /** The service's name, and the container's number. */
+  readonly service: string
+  readonly kind: keyof typeof mountTargets
+  readonly text: string
+}
+
+interface ContainerIdentity {
+  readonly id: string
+  readonly mac: string | undefined
+  /** Undefined for one-off containers, which share their files. */
+  readonly number: string | undefined
+}
+
+export function mountedFilesOf(
+  plan: Plan,
+  member: PlannedMember,
+  container: ContainerIdentity,
+): MountedFile[] {
+  const { volumes = [], configs = [], secrets = [], uts, mac_address } = member.service
+  const {
+    id,
+    number,
+    mac = isPrimaryNetworkLocal(member) ? undefined : mac_address?.toLowerCase(),
+  } = container
+  // `volumes_from` would hand the files to a container that lacks Docker's resolver.
+  const isInherited = [...plan.project.services].some(
+    ([name, { volumes_from = [] }]) =>
+      volumes_from.some((each) => each.replace(/:.*/, '') === member.name) &&
+      !plan.members.some((each) => each.name === name),
+  )
+  if (isInherited) return []
+  const service = `${member.name}.${number ?? 'run'}`
+  const files: MountedFile[] = [{ service, kind: 'resolv', text: formatResolvConf(plan, member) }]
+  if (needsOwnHostsFile(plan.host.dockerVersion) && mac && number && !uts)
+    files.push({ service, kind: 'hosts', text: formatHosts(plan, member, { id, mac }) })
+  const ownTargets = [...volumes, ...configs, ...secrets].map(({ target }) => target)
+  return files.filter(({ kind }) => !ownTargets.includes(mountTargets[kind]))
+}
+
+/** Docker does not see this file's `ndots`. If it did, it would stop forwarding names without a dot. */
+export function formatResolvConf(
+  { project, host }: Plan,
+  { service, declaration }: PlannedMember,
+): string {
+  const { dns_search, dns_opt } = { ...host.resolver, ...service }
+  const search = dns_search.filter((each) => each !== '.' && each !== clusterDomain)
+  const lines = [
+    ['search', agentDomain, localDomainOf(project.name, declaration), ...search],
+    ['nameserver', '127.0.0.11'],
+    // With ndots:0, musl would ignore the search domains.
+    ['options', ...dns_opt.filter((each) => each !== 'ndots:0')],
+  ]
+  return lines.flatMap((words) => (words.length > 1 ? `${words.join(' ')}\n` : [])).join('')
+}
+
+export function formatHosts(
+  { host }: Plan,
+  member: PlannedMember,
+  { id, mac }: Record<'id' | 'mac', string>,
+): string {
+  const { extra_hosts = [], hostname, domainname } = member.service
+  const extraHosts = extra_hosts.flatMap((entry) => {
+    const [, name = '', address = ''] = /^(.*?)[=:](.*)$/.exec(entry) ?? []
+    return (address === 'host-gateway' ? host.hostGateways : [address]).map(
+      (each) => [name, each] as const,
+    )
+  })
+  const name = [hostname ?? id.slice(0, 12), domainname].filter(Boolean).join('.')
+  return formatHostsFile(extraHosts, { mac, name })
+}

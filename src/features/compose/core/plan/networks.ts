@@ -1,0 +1,175 @@
+/** Decides what becomes of each network of a file, and which networks each service then declares. */
+
+import {
+  defaultNetworkOf,
+  type NetworkDeclaration,
+} from '../../../../core/addresses/declared-networks.ts'
+import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
+import { compareStrings } from '../../../../core/text/compare-strings.ts'
+import { fnv1a } from '../../../../core/text/fnv1a.ts'
+import { saltPrefixOf } from '../local-services.ts'
+import type { Attachment, Network, Project, Service } from './project.ts'
+
+export interface HostFacts {
+  readonly node: string
+  /** The name of starling's Docker network. */
+  readonly network: string
+  /** The agent's addresses on the bridge. */
+  readonly gateways: readonly string[]
+  readonly dockerVersion: string
+  /** The addresses for which `host-gateway` stands in `extra_hosts`. */
+  readonly hostGateways: readonly string[]
+  /** The networks that Docker has here, by name. */
+  readonly dockerNetworks: ReadonlyMap<string, Network>
+  /** The Docker networks that have this project's members, or other projects' containers that are not members. */
+  readonly sharedNetworks: readonly string[]
+  /** The external networks that a project on some host has made internal. */
+  readonly internalNetworks: readonly string[]
+  /** The settings that Docker gives a container by default. */
+  readonly resolver: Required<Pick<Service, 'dns' | 'dns_search' | 'dns_opt'>>
+}
+
+export interface PlannedNetwork extends Network {
+  readonly key: string
+  /**
+   * - `replaced`: starling's network takes its place.
+   * - `kept`: it spans hosts through starling's network, and the containers also stay on Docker's.
+   * - `local`: only Docker connects its containers.
+   */
+  readonly fate: 'replaced' | 'kept' | 'local'
+  /** The part of the network that cannot span hosts. */
+  readonly localPart?: string
+}
+
+/** A service that has at least one network that spans hosts. */
+export interface PlannedMember {
+  readonly name: string
+  readonly service: Service
+  readonly attachments: readonly (readonly [PlannedNetwork, Attachment])[]
+  readonly ownDns: readonly string[]
+  readonly declaration: NetworkDeclaration
+}
+
+export interface Plan {
+  readonly project: Project
+  readonly host: HostFacts
+  readonly networks: readonly PlannedNetwork[]
+  readonly members: readonly PlannedMember[]
+}
+
+export const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
+
+export function planNetworks(project: Project, host: HostFacts): Plan {
+  const networks = Array.from(project.networks, ([key, network]) =>
+    planNetwork({ ...network, key }, project, host),
+  )
+  const members = [...project.services].flatMap(
+    ([name, service]) => planMember(name, service, { project, host, networks }) ?? [],
+  )
+  return { project, host, networks, members }
+}
+
+function planNetwork(
+  written: Omit<PlannedNetwork, 'fate'>,
+  project: Project,
+  host: HostFacts,
+): PlannedNetwork {
+  const { key, name, external } = written
+  // Naming starling's own network has never joined projects.
+  if (name === host.network) return { key, name: defaultNetworkOf(project.name), fate: 'replaced' }
+  const existing = external ? host.dockerNetworks.get(name) : undefined
+  const network = {
+    ...written,
+    ...existing,
+    ...(external && host.internalNetworks.includes(name) && { internal: true }),
+  }
+  const { driver = 'bridge', driver_opts = {}, ipam, enable_ipv6 } = network
+  if (driver !== 'bridge') return { ...network, fate: 'local', localPart: `the driver ${driver}` }
+  const [option] = Object.entries(driver_opts).find(changesWhatPasses) ?? []
+  if (option) return { ...network, fate: 'local', localPart: `the option ${option}` }
+  const settings = [...project.services.values()].flatMap(({ networks }) =>
+    Object.keys(networks?.[key] ?? {}),
+  )
+  const setting = settings.find((each) => !/^(aliases|priority|gw_priority|x-.*)$/.test(each))
+  if (ipam?.config?.length) return { ...network, fate: 'kept', localPart: 'its fixed subnet' }
+  if (setting) return { ...network, fate: 'kept', localPart: `the setting ${setting}` }
+  if (enable_ipv6 && !host.gateways.some((each) => each.includes(':')))
+    return { ...network, fate: 'kept', localPart: 'IPv6' }
+  // A network has a name of its own so that others can join it.
+  const isOffered = !external && name !== `${project.name}_${key}`
+  return {
+    ...network,
+    fate: existing || isOffered || host.sharedNetworks.includes(name) ? 'kept' : 'replaced',
+  }
+}
+
+const changesWhatPasses = ([key, value]: readonly [string, string]): boolean =>
+  /\.(enable_icc|enable_ip_masquerade)=(0|f)|\.inhibit_ipv4=(1|t)|\.gateway_mode_ipv.=(routed|isolated)|\.host_ipv.=/i.test(
+    `${key}=${value}`,
+  )
+
+function planMember(
+  name: string,
+  service: Service,
+  { project, host, networks }: Omit<Plan, 'members'>,
+): PlannedMember | undefined {
+  const attachments = networks
+    .filter(({ key }) => Object.hasOwn(service.networks ?? {}, key))
+    .map((network) => [network, service.networks?.[network.key] ?? {}] as const)
+    .sort(compareAsDocker)
+  if (service.provider || attachments.every(([{ fate }]) => fate === 'local')) return undefined
+  const ours = [
+    ...host.gateways,
+    ...Object.values(clusterNameserverByFamily).map(({ text }) => text),
+  ]
+  const ownDns = (service.dns ?? host.resolver.dns).filter((each) => !ours.includes(each))
+  const links = linksOf(service, project)
+  const declaration = {
+    networks: attachments.map(([network, { aliases = [] }]) => ({
+      name: network.name,
+      aliases: [...new Set([name, ...aliases])],
+      isInternal: network.internal || undefined,
+      isFixed: (network.fate === 'kept' && network.localPart !== undefined) || undefined,
+      isLocal: network.fate === 'local' || undefined,
+    })),
+    hostname: service.hostname,
+    links: links.length > 0 ? links : undefined,
+    hasOwnDns: ownDns.length > 0 || undefined,
+    salt: saltPrefixOf(host.node) + (fnv1a(service.image ?? '') >>> 0).toString(16),
+  }
+  return { name, service, attachments, ownDns, declaration }
+}
+
+/** Compose also links a service's first container under two numbered names. */
+function linksOf(
+  { links = [], external_links = [] }: Service,
+  project: Project,
+): (readonly [string, string])[] {
+  const numbered = links.flatMap((link) => {
+    const target = link.replace(/:.*/, '')
+    const generated = `${project.name}-${target}-1`
+    const container = project.services.get(target)?.container_name ?? generated
+    return [`${container}:${target}-1`, `${container}:${generated}`]
+  })
+  return [...links, ...numbered, ...external_links].flatMap((link) => {
+    const [target = '', alias = target] = link.split(':')
+    return alias === target ? [] : [[alias, target] as const]
+  })
+}
+
+/** The order in which Docker searches a container's networks for a name, and for the default route. */
+const compareAsDocker = (
+  [a, onA]: PlannedMember['attachments'][number],
+  [b, onB]: PlannedMember['attachments'][number],
+): number =>
+  (onB.gw_priority ?? 0) - (onA.gw_priority ?? 0) ||
+  Number(a.internal ?? false) - Number(b.internal ?? false) ||
+  Number(b.enable_ipv6 ?? false) - Number(a.enable_ipv6 ?? false) ||
+  compareStrings(a.name, b.name)
+
+/** The primary network gets the service's `mac_address`, and gives the container its first address. */
+export const isPrimaryNetworkLocal = ({ attachments }: PlannedMember): boolean =>
+  attachments.toSorted(
+    ([a, onA], [b, onB]) =>
+      (onB.priority ?? 0) - (onA.priority ?? 0) || compareStrings(a.key, b.key),
+  )[0]?.[0].localPart !== undefined

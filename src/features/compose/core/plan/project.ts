@@ -1,0 +1,102 @@
+/** The parts of a project that concern its network, as `docker compose config` prints them. */
+
+export interface Project {
+  readonly name: string
+  readonly services: ReadonlyMap<string, Service>
+  /** By their keys in the file. */
+  readonly networks: ReadonlyMap<string, Network>
+  /** True if a volume is external, or has its data elsewhere by its driver's options. */
+  readonly hasLastingVolume?: boolean
+}
+
+export interface Service {
+  readonly image?: string
+  readonly profiles?: readonly string[]
+  /** Set for a service that has no container. */
+  readonly provider?: object
+  readonly depends_on?: Readonly<Record<string, Dependency>>
+  readonly networks?: Readonly<Record<string, Attachment | null>>
+  readonly network_mode?: string
+  readonly pid?: string
+  readonly ipc?: string
+  readonly container_name?: string
+  readonly hostname?: string
+  readonly domainname?: string
+  /** Each is `NAME=ADDRESS`. */
+  readonly extra_hosts?: readonly string[]
+  readonly uts?: string
+  readonly scale?: number
+  readonly deploy?: { readonly replicas?: number }
+  readonly mac_address?: string
+  readonly links?: readonly string[]
+  readonly external_links?: readonly string[]
+  readonly dns?: readonly string[]
+  readonly dns_search?: readonly string[]
+  readonly dns_opt?: readonly string[]
+  readonly ports?: readonly { readonly host_ip?: string }[]
+  readonly volumes?: readonly Volume[]
+  readonly configs?: readonly { readonly target?: string }[]
+  readonly secrets?: readonly { readonly target?: string }[]
+  readonly restart?: string
+  readonly volumes_from?: readonly string[]
+  readonly read_only?: boolean
+}
+
+export interface Dependency {
+  readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
+  readonly required?: boolean
+}
+
+export interface Attachment {
+  readonly aliases?: readonly string[]
+  readonly priority?: number
+  readonly gw_priority?: number
+  readonly ipv4_address?: string
+  readonly ipv6_address?: string
+  readonly mac_address?: string
+}
+
+interface Volume {
+  readonly type: string
+  readonly source?: string
+  readonly target: string
+  readonly read_only?: boolean
+}
+
+export interface Network {
+  readonly name: string
+  readonly external?: boolean
+  readonly internal?: boolean
+  readonly enable_ipv6?: boolean
+  readonly driver?: string
+  readonly driver_opts?: Readonly<Record<string, string>>
+  readonly ipam?: { readonly config?: readonly object[] }
+}
+
+export function parseProject(json: string): Project {
+  const { name, services = {}, networks = {}, volumes = {} } = JSON.parse(json)
+  return {
+    name,
+    services: new Map(Object.entries(services)),
+    networks: new Map(Object.entries(networks)),
+    hasLastingVolume: Object.values<object>(volumes).some(
+      (each) => 'external' in each || 'driver_opts' in each,
+    ),
+  }
+}
+
+export const replicasOf = ({ scale, deploy }: Service): number => scale ?? deploy?.replicas ?? 1
+
+export const dependenciesOf = ({ services }: Project, name: string): [string, Dependency][] =>
+  Object.entries(services.get(name)?.depends_on ?? {})
+
+/** Adds the dependencies, direct or not, that are in `among`. */
+export function withDependencies(
+  project: Project,
+  { names, among }: Record<'names' | 'among', readonly string[]>,
+): string[] {
+  const all = new Set(names)
+  for (const name of all)
+    for (const [other] of dependenciesOf(project, name)) if (among.includes(other)) all.add(other)
+  return [...all]
+}

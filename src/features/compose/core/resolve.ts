@@ -1,0 +1,94 @@
+/** Resolves a name for a member, as Docker would if all containers were on one host. */
+
+import {
+  type DeclaredNetwork,
+  declarationOf,
+  defaultNetworkOf,
+} from '../../../core/addresses/declared-networks.ts'
+import { type Address, includesAddress } from '../../../core/ip/address.ts'
+import type { DeclaredNetworksView, MemberNameQuery, ServicesView } from '../../offers.ts'
+import type { Directory } from './directory.ts'
+import { withoutSearchDomain } from './search-domains.ts'
+
+export interface NameSources {
+  readonly directory: Directory
+  readonly services: Pick<ServicesView, 'answerFor'> | undefined
+  /** The services of the client's file, wherever and whether they run. */
+  readonly siblings: readonly string[]
+}
+
+export function resolveForMember(
+  query: MemberNameQuery,
+  sources: NameSources,
+): ReturnType<DeclaredNetworksView['resolve']> {
+  const { client, docker, turn } = query
+  const name = withoutSearchDomain(query.name)
+  const found =
+    searchNetworks({ ...query, name }, sources) ??
+    (name.startsWith('tasks.')
+      ? searchNetworks(
+          { ...query, name: name.slice('tasks.'.length) },
+          { ...sources, services: undefined },
+        )
+      : undefined)
+  if (found) return found.length > 0 ? found : 'missing'
+  // A service keeps its address while it has no containers, so that a proxy can start.
+  const service = sources.services?.answerFor(`${name}.${client.naming?.project}`, turn)
+  if (service?.addresses.length && !service.takesPrecedence) return service.addresses
+  const container = docker?.containerAt(client.address.text)
+  const onNetworksAddedByHand = container?.resolve(name) ?? []
+  if (onNetworksAddedByHand.length > 0) return onNetworksAddedByHand
+  // The search would go on to Docker, which knows every container of this host, or to a namesake on the LAN.
+  const mayGoAstray =
+    container?.hasNeighbour(name) || sources.siblings.some((each) => each.toLowerCase() === name)
+  return mayGoAstray ? 'missing' : undefined
+}
+
+/** The first network that has the name answers. The result is empty if the name's hosts are down. */
+function searchNetworks(
+  query: MemberNameQuery,
+  sources: NameSources,
+): readonly Address[] | undefined {
+  const { networks = [], links = [] } = declarationOf(query.client.workload ?? {}) ?? {}
+  for (const network of networks) {
+    // Docker also answers NAME.NETWORK, and its reverse lookups return NAME.starling.
+    const suffix = [`.${network.name.toLowerCase()}`, '.starling'].find((each) =>
+      query.name.endsWith(each),
+    )
+    for (const written of suffix
+      ? [query.name, query.name.slice(0, -suffix.length)]
+      : [query.name]) {
+      const [, name = written] = links.find(([alias]) => alias.toLowerCase() === written) ?? []
+      const found = searchNetwork(network, { ...query, name: name.toLowerCase() }, sources)
+      if (found) return found
+    }
+  }
+  return undefined
+}
+
+function searchNetwork(
+  { name: network, isLocal, isFixed }: DeclaredNetwork,
+  { name, client, docker, turn }: MemberNameQuery,
+  { directory, services }: NameSources,
+): readonly Address[] | undefined {
+  const ofDocker = docker?.containerAt(client.address.text)?.resolve(name, network) ?? []
+  if (isLocal) return ofDocker.length > 0 ? ofDocker : undefined
+  const { project = '' } = client.workload ?? {}
+  const nonMembers =
+    network === defaultNetworkOf(project) ? directory.nonMembersNamed({ project, name }, turn) : []
+  const holders = [
+    ...directory.membersNamed({ network, name }, turn),
+    ...nonMembers.map((address) => ({ project, addresses: [address] })),
+  ]
+  const service = holders[0] && services?.answerFor(`${name}.${holders[0].project}`, turn)
+  if (service?.addresses.length) return service.addresses
+  if (ofDocker.length + holders.length === 0) return undefined
+  // Docker may have the network too. A container that is on both must be in the answer only once.
+  const holderAt = (address: Address) => {
+    const leased = docker?.containerAt(address.text)?.leased
+    return leased && holders.find(({ addresses }) => includesAddress(addresses, leased))
+  }
+  const local = isFixed ? ofDocker : ofDocker.filter((address) => !holderAt(address))
+  const answered = local.map(holderAt)
+  return [...local, ...holders.flatMap((each) => (answered.includes(each) ? [] : each.addresses))]
+}

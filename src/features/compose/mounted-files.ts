@@ -1,0 +1,95 @@
+/** Writes the files that members mount, in place. A container may change its own in any way. */
+
+import { chmod, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { overwriteFile } from '../../adapters/host/atomic-file.ts'
+import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
+import { reorderSearchLine, type SearchOrder } from './core/search-domains.ts'
+import type { MountedFileInfo } from './proto/starling.ts'
+
+export const mountedFileName = ({
+  project,
+  service,
+  kind,
+}: Record<'project' | 'service' | 'kind', string>): string =>
+  `compose-${project}.${service}.${kind}`
+
+const fileBytesMax = 131_072
+
+export class MountedFiles {
+  readonly #directory: string
+  readonly #addressesOf: (mac: string) => readonly string[]
+  readonly #searchOrders = new Map<string, SearchOrder>()
+  readonly #macByPath = new Map<string, string | undefined>()
+
+  constructor(directory: string, addressesOf: (mac: string) => readonly string[]) {
+    this.#directory = directory
+    this.#addressesOf = addressesOf
+  }
+
+  async load(): Promise<void> {
+    for (const path of await this.#find('compose-', /\.hosts$/))
+      await edit(path, async (text) => void this.#macByPath.set(path, macInHostsFile(text)))
+  }
+
+  async write(project: string, files: readonly MountedFileInfo[]): Promise<void> {
+    this.#searchOrders.delete(project)
+    const writes = files.map(async (file) => {
+      const path = join(this.#directory, mountedFileName({ ...file, project }))
+      if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
+      this.#macByPath.set(path, macInHostsFile(file.text))
+      // Docker makes a directory in the place of a missing file.
+      await rmdir(path).catch(() => undefined)
+      await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))
+      await chmod(path, 0o644)
+    })
+    await Promise.all(writes)
+  }
+
+  async remove(project: string): Promise<void> {
+    this.#searchOrders.delete(project)
+    for (const path of await this.#find(`compose-${project}.`, /\.(resolv|hosts|override)$/)) {
+      this.#macByPath.delete(path)
+      await rm(path, { force: true, recursive: true })
+    }
+  }
+
+  async updateOwnName(mac: string): Promise<void> {
+    for (const [path, owner] of this.#macByPath) {
+      if (owner !== mac) continue
+      await edit(path, async (text, file) => {
+        const filled = fillHostsFile(text, this.#addressesOf)
+        await file.write(filled, 0, 'latin1')
+        await file.truncate(filled.length)
+      })
+    }
+  }
+
+  async setSearchOrder(project: string, order: SearchOrder): Promise<void> {
+    if (this.#searchOrders.get(project) === order) return
+    for (const path of await this.#find(`compose-${project}.`, /\.resolv$/))
+      await edit(
+        path,
+        async (text, file) => void (await file.write(reorderSearchLine(text, order) ?? '', 0)),
+      )
+    this.#searchOrders.set(project, order)
+  }
+
+  async #find(prefix: string, ending: RegExp): Promise<string[]> {
+    const names = await readdir(this.#directory)
+    return names.flatMap((name) =>
+      name.startsWith(prefix) && ending.test(name) ? join(this.#directory, name) : [],
+    )
+  }
+}
+
+/** Leaves a file alone that its container has made unwritable or huge. */
+async function edit(
+  path: string,
+  change: (text: string, file: FileHandle) => Promise<void>,
+): Promise<void> {
+  await using file = await open(path, 'r+').catch(() => undefined)
+  if (!file) return
+  const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(fileBytesMax))
+  if (bytesRead < fileBytesMax) await change(buffer.toString('latin1', 0, bytesRead), file)
+}

@@ -1,0 +1,290 @@
+/** Runs projects with plain Compose on one host and with starling on two, and compares every lookup and connection. */
+
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { runShellCommand } from '../../../e2e/lab.ts'
+import type { DockerHost } from '../../../runtimes/docker-host.ts'
+import { outsideAddress } from './hosts.ts'
+
+export interface PlacedProject {
+  readonly name: string
+  readonly file: string
+  /** The indexes of each service's hosts. */
+  readonly hosts: Readonly<Record<string, readonly number[]>>
+}
+
+export interface Sites {
+  readonly reference: DockerHost
+  readonly cluster: readonly DockerHost[]
+  readonly router: LabHost
+}
+
+export interface Verdict {
+  readonly compared: number
+  readonly differences: readonly string[]
+  /** The differences that docs/reference/compose.md lists. */
+  readonly known: readonly string[]
+}
+
+interface Container {
+  readonly host: DockerHost
+  readonly id: string
+  readonly name: string
+  readonly hostname: string
+  readonly project: string
+  /** Such as `shop/db`. */
+  readonly service: string
+  /** By the network's name. */
+  readonly addresses: ReadonlyMap<string, string>
+  readonly names: readonly string[]
+  readonly ports: readonly string[]
+}
+
+interface Observation {
+  readonly client?: Container
+  /** A resolver, or a kind of connection. */
+  readonly probe: string
+  readonly subject: string
+  readonly result: string
+}
+
+export async function compareWithCompose(
+  sites: Sites,
+  projects: readonly PlacedProject[],
+): Promise<Verdict> {
+  const { reference, cluster } = sites
+  try {
+    await Promise.all([
+      startOnOneHost(reference, projects),
+      ...cluster.map((host, at) => startShare(host, at, projects)),
+    ])
+    const [alone = [], spread = []] = await Promise.all([[reference], cluster].map(inspectAll))
+    // Each host numbers its containers from 1.
+    const isOnBoth = ({ service }: Container) =>
+      new Set(spread.filter((each) => each.service === service).map(({ host }) => host)).size > 1
+    const numbered = alone
+      .filter(isOnBoth)
+      .flatMap(({ name, project }) => [name, name.slice(project.length + 1)])
+    const others = ['example.test', 'private.test', 'nas', 'printer', 'nobody', 'db.shop', 'sql']
+    const names = [...new Set([...alone.flatMap((each) => each.names), ...others])].filter(
+      (name) => !numbered.some((each) => name.startsWith(each)),
+    )
+    await Promise.all(
+      [...alone, ...spread].map(({ host, id }) =>
+        host.sh(`docker exec -i ${id} sh <<'END'\n${startServers}\nEND`),
+      ),
+    )
+    const [expected = [], actual = []] = await Promise.all(
+      [alone, spread].map((all) => observe(all, names, sites)),
+    )
+    return judge({ expected, actual }, spread)
+  } finally {
+    const down = (command: string) =>
+      projects.map(({ name }) => `(cd ${name}; ${command} compose down -v -t 0)`).join('\n')
+    await Promise.all([
+      reference.sh(down('docker')),
+      ...cluster.map((host) => host.sh(down('starling'))),
+    ])
+  }
+}
+
+async function startOnOneHost(host: DockerHost, projects: readonly PlacedProject[]): Promise<void> {
+  for (const { name, file, hosts } of projects) {
+    await host.write(`/root/${name}/compose.yaml`, file)
+    const scales = Object.entries(hosts).flatMap(([service, all]) =>
+      all.length > 1 ? `--scale ${service}=2` : [],
+    )
+    await host.sh(`cd ${name}; docker compose up -d ${scales.join(' ')}`)
+  }
+}
+
+async function startShare(
+  host: DockerHost,
+  index: number,
+  projects: readonly PlacedProject[],
+): Promise<void> {
+  for (const { name, file } of projects) await host.write(`/root/${name}/compose.yaml`, file)
+  for (const { name, hosts } of projects) {
+    const services = Object.keys(hosts).filter((service) => hosts[service]?.includes(index))
+    if (services.length > 0)
+      await host.sh(`cd ${name}; starling compose up -d ${services.join(' ')}`)
+  }
+}
+
+interface Inspected {
+  Id: string
+  Name: string
+  Config: { Hostname: string; Labels: Record<string, string> }
+  HostConfig: { PortBindings: Record<string, { HostPort: string }[]> | null }
+  NetworkSettings: {
+    Networks: Record<
+      string,
+      { IPAddress: string; Aliases: string[] | null; Links: string[] | null }
+    >
+  }
+}
+
+async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
+  const inspect = async (host: DockerHost) => {
+    const all: Inspected[] = JSON.parse(
+      (await host.sh('docker ps -q | xargs -r docker inspect')) || '[]',
+    )
+    return all.map(
+      ({ Id, Name, Config: { Hostname, Labels }, HostConfig, NetworkSettings }): Container => {
+        const [project = '', service] = ['project', 'service'].map(
+          (key) => Labels[`com.docker.compose.${key}`],
+        )
+        const networks = Object.entries(NetworkSettings.Networks)
+        const names = networks.flatMap(([network, { Aliases, Links }]) => [
+          ...(Aliases ?? []),
+          `${service}.${network}`,
+          ...(Links ?? []).map((link) => link.replace(/.*:/, '')),
+        ])
+        return {
+          host,
+          project,
+          id: Id.slice(0, 12),
+          name: Name.slice(1),
+          hostname: Hostname,
+          service: `${project}/${service}`,
+          addresses: new Map(
+            networks.flatMap(([network, { IPAddress }]) =>
+              IPAddress ? [[network, IPAddress]] : [],
+            ),
+          ),
+          names: [...names, Hostname].filter((name) => !/^[0-9a-f]{12}$/.test(name)),
+          ports: HostConfig.PortBindings?.['81/tcp']?.map(({ HostPort }) => HostPort) ?? [],
+        }
+      },
+    )
+  }
+  return (await Promise.all(hosts.map(inspect))).flat()
+}
+
+/** nginx cannot connect from the loopback address, and so tries and reports every address that it has resolved. */
+const startServers = `
+  echo 'user root; pid /tmp/pid; events {} http { access_log off; resolver 127.0.0.11 ipv6=off; server {
+    listen 127.0.0.1:82 reuseport; error_page 502 = @tried;
+    location / { proxy_bind 127.0.0.1; proxy_pass http://$arg_name:9; }
+    location @tried { return 200 "$upstream_addr"; } } }' > /tmp/nginx.conf
+  nginx -e /dev/null -c /tmp/nginx.conf
+  httpd -p 0.0.0.0:81 -h /www 2> /dev/null || true`
+
+async function observe(
+  containers: readonly Container[],
+  names: readonly string[],
+  { router }: Sites,
+): Promise<Observation[]> {
+  const inside: Observation[] = []
+  const clients = [...containers]
+  const work = async () => {
+    for (let client = clients.pop(); client; client = clients.pop())
+      inside.push(...(await observeFrom(client, containers, names)))
+  }
+  await Promise.all(Array.from({ length: 8 }, work))
+  const published = containers.map(async ({ host, service, ports: [port] }) => {
+    const script = `busybox nc -w 3 ${host.host.address} ${port} -e true 2> /dev/null && echo open; true`
+    return {
+      probe: 'published',
+      subject: service,
+      result: port ? (await runShellCommand(router, script)).trim() : '',
+    }
+  })
+  return [...inside, ...(await Promise.all(published))]
+}
+
+async function observeFrom(
+  client: Container,
+  containers: readonly Container[],
+  names: readonly string[],
+): Promise<Observation[]> {
+  // Docker's networks have the same addresses on each host.
+  const addressesOf = ({ host, addresses }: Container) =>
+    [...addresses].flatMap(([network, address]) =>
+      host === client.host || network === 'starling' ? address : [],
+    )
+  const ownerAt = new Map(
+    containers.flatMap((each) => addressesOf(each).map((address) => [address, each])),
+  )
+  const peers = containers.filter(({ id }) => id !== client.id)
+  const connect = (subject: string, targets: readonly string[]) =>
+    `echo connect ${subject} $( ${targets.map((each) => `(nc -w 3 ${each} -e true && echo open) &`).join(' ')} wait) &`
+  // musl runs in the background, because it waits for 5 s where an internal network refuses a name.
+  const script = `
+    embedded=$(grep 127.0.0.11 /etc/resolv.conf)
+    for name in ${[...names, ...peers.map(({ id }) => id)].join(' ')}; do
+      echo glibc $name $(getent ahostsv4 $name)
+      echo musl $name $(musl-lookup $name all) &
+      [ -z "$embedded" ] || echo nginx $name $(wget -qO- 127.0.0.1:82/?name=$name)
+    done
+    echo domain itself $(hostname -d)
+    echo glibc itself $(getent ahostsv4 $(hostname))
+    echo musl itself $(musl-lookup $(hostname) all) &
+    ${peers
+      .map((each) =>
+        connect(
+          each.id,
+          addressesOf(each).map((address) => `${address} 80`),
+        ),
+      )
+      .join('\n')}
+    ${[...new Set(peers.map(({ service }) => service.replace(/.*\//, '')))].map((name) => connect(name, [`${name} 80`])).join('\n')}
+    ${connect('outside', [`${outsideAddress} 53`])}
+    wait`
+  const lines = await client.host.sh(
+    `docker exec -i ${client.id} sh 2> /dev/null <<'END'\n${script}\nEND`,
+  )
+  return lines.split('\n').map((line) => {
+    const [probe = '', subject = '', ...words] = line.split(' ')
+    const owners = new Set(
+      words
+        .join(' ')
+        .match(/\d+\.\d+\.\d+\.\d+/g)
+        ?.map((each) => ownerAt.get(each) ?? each),
+    )
+    const services = Array.from(owners, (each) => (typeof each === 'string' ? each : each.service))
+    const result = ['connect', 'domain'].includes(probe) ? (words[0] ?? '') : services.sort().join()
+    const owner = peers.find(({ id }) => id === subject)
+    return { client, probe, subject: owner ? `a container of ${owner.service}` : subject, result }
+  })
+}
+
+function judge(
+  { expected, actual }: Record<'expected' | 'actual', readonly Observation[]>,
+  spread: readonly Container[],
+): Verdict {
+  const keyOf = ({ client, probe, subject }: Observation) =>
+    `${client?.service ?? 'LAN'}: ${probe} ${subject}`
+  const wanted = Map.groupBy(expected, keyOf)
+  const seen = new Set(actual.map(keyOf))
+  const differences = [...wanted.keys()]
+    .filter((key) => !seen.has(key))
+    .map((key) => `${key} was not probed`)
+  const known: string[] = []
+  for (const each of actual) {
+    const results = wanted.get(keyOf(each))?.map(({ result }) => result) ?? []
+    if (results.includes(each.result)) continue
+    const list = isKnownDifference(each, results[0] ?? '', spread) ? known : differences
+    list.push(
+      `${keyOf(each)} on ${each.client?.host.host.name}: "${each.result}", but "${results[0]}" with Compose`,
+    )
+  }
+  return { compared: actual.length, differences, known }
+}
+
+function isKnownDifference(
+  { client, probe, subject, result }: Observation,
+  expected: string,
+  spread: readonly Container[],
+): boolean {
+  if (!client || probe === 'connect') return false
+  // musl uses the search domains, as glibc does.
+  if (probe === 'musl' && ['nas', 'printer'].includes(subject)) return expected === ''
+  // Docker itself answers the ids of the host's containers, and the own names of those of other projects.
+  const isAskedAsWritten = probe === 'nginx' || subject.includes('.')
+  const isAnsweredByDocker = ({ host, project, service, name, hostname }: Container) =>
+    host === client.host &&
+    result.includes(service) &&
+    (subject === `a container of ${service}` ||
+      (project !== client.project && [name, hostname].includes(subject)))
+  return isAskedAsWritten && expected === '' && spread.some(isAnsweredByDocker)
+}
