@@ -4,6 +4,7 @@ import type { DockerClient } from '../docker/docker-client.ts'
 
 export interface ListedContainer {
   readonly Id: string
+  readonly Names: readonly string[]
   readonly State: string
   readonly Status: string
   readonly Labels: Readonly<Record<string, string>> | null

@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { CommandError } from '../../../cli/session.ts'
-import { networksLabelKey } from '../../../core/addresses/declared-networks.ts'
+import { networksLabelKey, parseDeclaration } from '../../../core/addresses/declared-networks.ts'
 import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import { createDockerClient } from '../../docker/docker-client.ts'
@@ -89,6 +89,13 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
         },
       ]),
     ),
+    foreignNames: containers
+      .filter(
+        (each) =>
+          each.Labels?.[composeLabelKey('project')] !== project &&
+          networksOf(each).includes(network),
+      )
+      .flatMap(chosenNamesOf),
     sharedNetworks: containers.filter(keepsItsNetworks).flatMap(networksOf),
   }
 }
@@ -99,6 +106,17 @@ const readOrEmpty = (path: string): Promise<string> => readFile(path, 'utf8').ca
 
 const networksOf = ({ NetworkSettings }: ListedContainer): string[] =>
   Object.keys(NetworkSettings.Networks ?? {})
+
+/** Docker answers a member's host name, and another container's service. Generated names collide with nothing. */
+function chosenNamesOf({ Names, Labels }: ListedContainer): string[] {
+  const declaration = parseDeclaration(Labels?.[networksLabelKey] ?? '')
+  const alias = declaration ? declaration.hostname : Labels?.[composeLabelKey('service')]
+  const names = Names.map((name) => name.slice(1)).concat(alias ?? [])
+  return names.filter(
+    (name) =>
+      /^[\w.-]+$/.test(name) && !name.startsWith(`${Labels?.[composeLabelKey('project')]}-`),
+  )
+}
 
 async function readDefaultResolver(daemon: JsonObject): Promise<HostFacts['resolver']> {
   const file = await readOrEmpty('/etc/resolv.conf')

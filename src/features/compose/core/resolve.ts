@@ -50,15 +50,17 @@ function searchNetworks(
   sources: NameSources,
 ): readonly Address[] | undefined {
   const { networks = [], links = [] } = declarationOf(query.client.workload ?? {}) ?? {}
+  const followLinks = (name: string): string[] => {
+    const targets = links.flatMap(([alias, target]) => (alias.toLowerCase() === name ? target : []))
+    return targets.length > 0 ? targets : [name]
+  }
   for (const network of networks) {
     // Docker also answers NAME.NETWORK, and its reverse lookups return NAME.starling.
     const suffix = [`.${network.name.toLowerCase()}`, '.starling'].find((each) =>
       query.name.endsWith(each),
     )
-    for (const written of suffix
-      ? [query.name, query.name.slice(0, -suffix.length)]
-      : [query.name]) {
-      const [, name = written] = links.find(([alias]) => alias.toLowerCase() === written) ?? []
+    const written = suffix ? [query.name, query.name.slice(0, -suffix.length)] : [query.name]
+    for (const name of written.flatMap(followLinks)) {
       const found = searchNetwork(network, { ...query, name: name.toLowerCase() }, sources)
       if (found) return found
     }

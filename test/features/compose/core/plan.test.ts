@@ -55,6 +55,7 @@ function planOf(
     dockerNetworks: new Map(),
     sharedNetworks: [],
     internalNetworks: [],
+    foreignNames: [],
     resolver: { dns: [], dns_search: ['lan'], dns_opt: [] },
     ...host,
   })

@@ -30,6 +30,7 @@ interface Container {
   readonly id: string
   readonly name: string
   readonly hostname: string
+  readonly createdAt: number
   readonly project: string
   /** Such as `shop/db`. */
   readonly service: string
@@ -113,6 +114,7 @@ async function startShare(
 interface Inspected {
   Id: string
   Name: string
+  Created: string
   Config: { Hostname: string; Labels: Record<string, string> }
   HostConfig: { PortBindings: Record<string, { HostPort: string }[]> | null }
   NetworkSettings: {
@@ -129,7 +131,14 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
       (await host.sh('docker ps -q | xargs -r docker inspect')) || '[]',
     )
     return all.map(
-      ({ Id, Name, Config: { Hostname, Labels }, HostConfig, NetworkSettings }): Container => {
+      ({
+        Id,
+        Name,
+        Created,
+        Config: { Hostname, Labels },
+        HostConfig,
+        NetworkSettings,
+      }): Container => {
         const [project = '', service] = ['project', 'service'].map(
           (key) => Labels[`com.docker.compose.${key}`],
         )
@@ -145,6 +154,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
           id: Id.slice(0, 12),
           name: Name.slice(1),
           hostname: Hostname,
+          createdAt: Date.parse(Created),
           service: `${project}/${service}`,
           addresses: new Map(
             networks.flatMap(([network, { IPAddress }]) =>
@@ -286,5 +296,7 @@ function isKnownDifference(
     result.includes(service) &&
     (subject === `a container of ${service}` ||
       (project !== client.project && [name, hostname].includes(subject)))
-  return isAskedAsWritten && expected === '' && spread.some(isAnsweredByDocker)
+  // Only a container that is younger than the client may hide another one.
+  const mayAnswer = ({ createdAt }: Container) => expected === '' || createdAt > client.createdAt
+  return isAskedAsWritten && spread.filter(mayAnswer).some(isAnsweredByDocker)
 }

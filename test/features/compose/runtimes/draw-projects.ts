@@ -79,9 +79,12 @@ function drawProject(
       hosts[service] = hosts[earlier] ?? []
       continue
     }
+    const isOnNewDocker = !hosts[service].includes(0)
     const attach = (key: string): Keys => ({
       ...maybe(0.4, { aliases: random.sample(aliases, 1 + random.below(2)) }),
       ...maybe(0.15, { priority: random.below(100) }),
+      ...(isOnNewDocker && maybe(0.15, { gw_priority: random.below(3) })),
+      ...(isOnNewDocker && maybe(0.05, { interface_name: `to-${key}` })),
       ...(key === 'fixed' && ifSingle(0.6, { ipv4_address: `${subnet}.${100 + at}` })),
       ...(key === 'fixed' && ifSingle(0.2, { link_local_ips: [`169.254.${number}.${at + 1}`] })),
     })

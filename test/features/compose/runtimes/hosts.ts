@@ -69,7 +69,7 @@ export class ComposeLab implements AsyncDisposable {
     await host.write('/etc/resolv.conf', `search lan\nnameserver ${this.router.address}\n`)
     await host.boot()
     await host.sh(`[ ! -e docker-compose ] || mv docker-compose /usr/local/lib/docker/cli-plugins/
-      docker import -c 'CMD trap exit TERM; httpd -f -p 0.0.0.0:80 -h /www & wait' stand-in.tar stand-in`)
+      docker import -c 'CMD trap exit TERM; httpd -f -p 80 -h /www & wait' stand-in.tar stand-in`)
     return host
   }
 

@@ -81,7 +81,11 @@ export function completeEndpoint(
   { network, endpoint }: { readonly network: string; readonly endpoint: Endpoint },
 ): Endpoint {
   const aliases = isOneOff ? [] : [...(localAliasesOf(plan, member, name).get(network) ?? [])]
-  const Links = linksToTheAgent(plan, member)
+  const Links = linksToTheAgent(
+    plan,
+    member,
+    network === plan.host.network ? plan.host.foreignNames : [],
+  )
   if (network !== plan.host.network)
     return { ...endpoint, Links, Aliases: [...(endpoint.Aliases ?? []), ...aliases] }
   // starling's network takes the default route, unless a local network had it. Docker knows priorities from 28 on.

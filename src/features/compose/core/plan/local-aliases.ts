@@ -8,7 +8,11 @@ import { replicasOf } from './project.ts'
  * Returns links for the names that Docker must not answer for `client`. It would answer from this host alone, and with
  * any project's container on starling's network. But it forwards a name whose link leads nowhere.
  */
-export function linksToTheAgent({ project, members }: Plan, client: PlannedMember): string[] {
+export function linksToTheAgent(
+  { project, members }: Plan,
+  client: PlannedMember,
+  foreignNames: readonly string[] = [],
+): string[] {
   const names = members.flatMap(({ name, service, declaration, attachments }) => {
     const sharesNetwork = attachments.some(([network]) =>
       client.attachments.some(([each]) => each === network),
@@ -24,7 +28,7 @@ export function linksToTheAgent({ project, members }: Plan, client: PlannedMembe
     ]
   })
   const ofLinks = client.declaration.links?.map(([alias]) => alias) ?? []
-  return [...new Set([...names, ...ofLinks])].flatMap((name) =>
+  return [...new Set([...names, ...ofLinks, ...foreignNames])].flatMap((name) =>
     name ? `${agentDomain}:${name}` : [],
   )
 }

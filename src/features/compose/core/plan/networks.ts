@@ -23,6 +23,8 @@ export interface HostFacts {
   readonly dockerNetworks: ReadonlyMap<string, Network>
   /** The Docker networks that have this project's members, or other projects' containers that are not members. */
   readonly sharedNetworks: readonly string[]
+  /** The names that other projects have chosen for their containers on starling's network here. */
+  readonly foreignNames: readonly string[]
   /** The external networks that a project on some host has made internal. */
   readonly internalNetworks: readonly string[]
   /** The settings that Docker gives a container by default. */
@@ -140,18 +142,24 @@ function planMember(
   return { name, service, attachments, ownDns, declaration }
 }
 
-/** Compose also links a service's first container under two numbered names. */
+/** A link leads to one container, which Compose also links under two numbered names. */
 function linksOf(
   { links = [], external_links = [] }: Service,
   project: Project,
 ): (readonly [string, string])[] {
-  const numbered = links.flatMap((link) => {
-    const target = link.replace(/:.*/, '')
-    const generated = `${project.name}-${target}-1`
-    const container = project.services.get(target)?.container_name ?? generated
-    return [`${container}:${target}-1`, `${container}:${generated}`]
+  const toContainers = links.flatMap((link) => {
+    const [target = '', alias = target] = link.split(':')
+    const { container_name } = project.services.get(target) ?? {}
+    // With --compatibility, the container's name has underscores.
+    const generated = ['-', '_'].map((separator) => [project.name, target, 1].join(separator))
+    const aliases = [alias, `${target}-1`, container_name && generated[0]].filter(
+      (each) => each && each !== target,
+    )
+    return (container_name ? [container_name] : generated).flatMap((container) =>
+      aliases.map((each) => `${container}:${each}`),
+    )
   })
-  return [...links, ...numbered, ...external_links].flatMap((link) => {
+  return [...toContainers, ...external_links].flatMap((link) => {
     const [target = '', alias = target] = link.split(':')
     return alias === target ? [] : [[alias, target] as const]
   })
