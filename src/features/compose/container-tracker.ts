@@ -1,7 +1,12 @@
 /** Follows the containers that Compose has created on this host, including the stopped ones. */
 
 import { networksLabelKey, parseDeclaration } from '../../core/addresses/declared-networks.ts'
-import type { DockerClient, DockerEvent, DockerLabels } from '../docker/docker-client.ts'
+import {
+  type DockerClient,
+  type DockerEvent,
+  type DockerLabels,
+  isDockerErrorResponse,
+} from '../docker/docker-client.ts'
 import type { DockerObserver } from '../docker/docker-event-watcher.ts'
 import { composeLabelKey } from '../docker/workload.ts'
 import { type ComposeContainer, type ContainerState, isRunning } from './core/local-services.ts'
@@ -76,10 +81,14 @@ export class ContainerTracker implements DockerObserver {
     if (!isRunning(container)) this.#store({ ...container, state: 'stopped' })
     const request = listContainers(this.engine, { id: [container.id] })
     this.#requests.set(container.id, request)
-    const [listed] = await request
-    if (this.#requests.get(container.id) !== request) return
+    // One container that Docker cannot list must not cost the connection. Its next event asks again.
+    const [listed] = await request.catch((thrown) => {
+      if (isDockerErrorResponse(thrown)) return []
+      throw thrown
+    })
+    if (!listed || this.#requests.get(container.id) !== request) return
     // Docker reports the network's connection before the start, and still lists the last run then.
-    this.#store({ ...container, state: listed?.State === 'running' ? stateOf(listed) : 'stopped' })
+    this.#store({ ...container, state: listed.State === 'running' ? stateOf(listed) : 'stopped' })
   }
 
   #store(container: ComposeContainer): void {

@@ -36,8 +36,11 @@ export class MountedFiles {
     this.#searchOrders.delete(project)
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
-      if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
-      this.#macByPath.set(path, macInHostsFile(file.text))
+      const mac = macInHostsFile(file.text)
+      const isOfThisContainer = this.#macByPath.get(path) === mac
+      if (file.keep && isOfThisContainer && (await stat(path).catch(() => undefined))?.isFile())
+        return
+      this.#macByPath.set(path, mac)
       // Docker makes a directory in the place of a missing file.
       await rmdir(path).catch(() => undefined)
       await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))
@@ -48,7 +51,7 @@ export class MountedFiles {
 
   async remove(project: string): Promise<void> {
     this.#searchOrders.delete(project)
-    for (const path of await this.#find(`compose-${project}.`, /\.(resolv|hosts|override)$/)) {
+    for (const path of await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)) {
       this.#macByPath.delete(path)
       await rm(path, { force: true, recursive: true })
     }

@@ -1,4 +1,4 @@
-/** Stores which services this host has been given, with the override of each project. */
+/** Stores which services this host has been given. */
 
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -8,19 +8,15 @@ import type { ContainerKind } from '../offers.ts'
 import type { AssignedProject } from './core/local-services.ts'
 import type { AssignComposeRequest } from './proto/starling.ts'
 
-export const overrideFileName = (project: string): string => `compose-${project}.override`
-
 export class ProjectStore {
   projects: readonly AssignedProject[] = []
   /** The kinds of container that Docker may start at a boot, before it answers any question. */
   expected: ContainerKind = 'plain'
   /** Why the stored projects are unknown. Taking them for none could start a second database. */
   readError: string | undefined
-  readonly #directory: string
   readonly #path: string
 
   constructor(directory: string) {
-    this.#directory = directory
     this.#path = join(directory, 'compose-projects')
   }
 
@@ -47,12 +43,12 @@ export class ProjectStore {
     const { projects, expected } = this
     if (this.readError) return
     if (projects.length === 0 && expected === 'plain') return rm(this.#path, { force: true })
-    await replaceFile(this.#path, JSON.stringify({ projects, expected }))
+    const text = JSON.stringify({ projects, expected })
+    await replaceFileAtomically(this.#path, text, 0o600, `${this.#path}.${process.pid}.tmp`)
   }
 
   async assign({ project: name, add, remove, file }: AssignComposeRequest): Promise<void> {
     if (!file && add.length + remove.length === 0) return
-    if (file) await replaceFile(join(this.#directory, overrideFileName(name)), file.override)
     const before = this.projects.find((each) => each.name === name)
     const kept =
       before?.services.filter((each) => !remove.includes(each) && !remove.includes('*')) ?? []
@@ -64,6 +60,3 @@ export class ProjectStore {
     await this.save()
   }
 }
-
-const replaceFile = (path: string, text: string): Promise<void> =>
-  replaceFileAtomically(path, text, 0o600, `${path}.${process.pid}.tmp`)

@@ -39,7 +39,7 @@ export async function run(args: readonly string[], features: CliFeatures): Promi
 
 async function dispatch(args: readonly string[], features: CliFeatures): Promise<void> {
   const invocation = parseInvocation(args)
-  const { globals, command, options, operands } = invocation
+  const { globals, command, options } = invocation
   const input = valuesOf(globals, 'file').includes('-') ? await buffer(process.stdin) : undefined
   const compose = new DockerCompose(input)
   const agent = new AgentCalls(features)
@@ -51,8 +51,8 @@ async function dispatch(args: readonly string[], features: CliFeatures): Promise
   if (hasFlag([...globals, ...options], 'help', 'h')) return compose.run(args)
   if (needsOverride(invocation)) return runWithOverride({ invocation, compose, agent })
   if (command !== 'forget') await compose.run(args)
-  const project = !isDryRun(invocation) && (await findProjectToForget(compose, invocation))
-  if (project) await agent.assign({ project, remove: operands.length > 0 ? operands : ['*'] })
+  const change = !isDryRun(invocation) && (await findServicesToForget(compose, invocation))
+  if (change) await agent.assign(change)
 }
 
 function needsOverride({ globals, command, options, operands }: Invocation): boolean {
@@ -69,20 +69,24 @@ function needsOverride({ globals, command, options, operands }: Invocation): boo
 }
 
 /** While the data is still on this host, no other host may take its services for new. */
-async function findProjectToForget(
+async function findServicesToForget(
   compose: DockerCompose,
   { globals, command, options, operands }: Invocation,
-): Promise<string | undefined> {
+): Promise<{ project: string; remove: readonly string[] } | undefined> {
   const read = () =>
     compose.capture([...toWords(globals), 'config', '--format=json']).then(parseProject)
   if (command === 'forget' || (command === 'down' && operands.length > 0))
-    return (
-      valuesOf(globals, 'project-name').at(-1) ||
-      process.env.COMPOSE_PROJECT_NAME ||
-      (await read()).name
-    )
+    return {
+      project:
+        valuesOf(globals, 'project-name').at(-1) ||
+        process.env.COMPOSE_PROJECT_NAME ||
+        (await read()).name,
+      remove: operands.length > 0 ? operands : ['*'],
+    }
   if (command !== 'down' || !hasFlag(options, 'volumes', 'v')) return undefined
   // Without its file, a project's data is unknown.
   const project = await read().catch(() => undefined)
-  return project && !hasLastingData(project) ? project.name : undefined
+  return project && !hasLastingData(project)
+    ? { project: project.name, remove: [...project.services.keys()] }
+    : undefined
 }

@@ -32,6 +32,8 @@ export interface ContainerHooksDeps {
   readonly directory: string
   /** The containers that Docker had before this command. */
   readonly containers: readonly ListedContainer[]
+  /** The services that may have containers here. */
+  readonly services: readonly string[]
   /** Runs once, before the first creation. */
   confirm(): Promise<void>
 }
@@ -69,9 +71,13 @@ export class ContainerHooks implements ProxyHooks {
     body: unknown,
     send: (body: unknown) => Promise<string | undefined>,
   ): Promise<void> {
-    const { plan, directory, confirm } = this.#deps
+    const { plan, directory, services, confirm } = this.#deps
     const definition = body as ContainerDefinition
     const { member, number } = this.#identify(definition.Labels)
+    if (member && !services.includes(member.name))
+      throw new Error(
+        `${member.name} is not a service of this host: if the file has changed, run the command again`,
+      )
     this.#confirmation ??= confirm()
     await this.#confirmation
     if (!member || !definition.NetworkingConfig?.EndpointsConfig) {

@@ -28,7 +28,7 @@ export class DockerCompose {
   /** `input` is a file that came on standard input. Each run reads it again. */
   constructor(input: Buffer | undefined) {
     this.#input = input
-    for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
       process.on(signal, () => {
         this.#signal = signal
         // A terminal sends Ctrl-C to Compose too, and a second one would kill the containers.

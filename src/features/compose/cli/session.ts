@@ -16,7 +16,6 @@ import {
   isAssigned,
   type ServicePlacement,
 } from '../core/plan/placement.ts'
-import { overrideFileName } from '../project-store.ts'
 import type { ComposeProjectResponse } from '../proto/starling.ts'
 import type { AgentCalls } from './agent-calls.ts'
 import { type Invocation, isDryRun, toWords } from './arguments.ts'
@@ -97,6 +96,7 @@ export class Session implements AsyncDisposable {
       agent,
       directory: survey.directory,
       containers: docker.containers,
+      services: [...this.here, ...this.selected],
       confirm: () => this.#assertNoRival(),
     })
   }
@@ -131,7 +131,7 @@ export class Session implements AsyncDisposable {
 
   /** Writes the override, starts the proxy, and has the agent remember the new services. */
   async prepare(): Promise<void> {
-    const { plan, project, survey, agent, invocation, docker } = this.found
+    const { plan, project, agent, invocation, docker } = this.found
     const isPrinted = invocation.command === 'config'
     const override = formatOverride(plan, { here: this.here, isPrinted })
     // Only this user can enter the directory, and so reach dockerd through the proxy.
@@ -148,7 +148,7 @@ export class Session implements AsyncDisposable {
     )
     if (isPrinted || isDryRun(invocation)) return
     const members = plan.members.map(({ name }) => name)
-    const file = { override, members, needsIsolation: this.#protection() !== undefined }
+    const file = { members, needsIsolation: this.#protection() !== undefined }
     await agent.assign({
       project: project.name,
       add: this.added,
@@ -156,9 +156,6 @@ export class Session implements AsyncDisposable {
       mounts: this.#hooks.existingFiles(),
     })
     this.#assignedAt = performance.now()
-    // Compose records the path in a label, from which other tools read it. Only root can use the lasting one.
-    const lastingPath = join(survey.directory, overrideFileName(project.name))
-    if (process.getuid?.() === 0) this.#overridePath = lastingPath
   }
 
   async runCompose(...words: string[]): Promise<void> {

@@ -43,15 +43,15 @@ const blockPattern = /^(# ([0-9a-f:]{17}) is (.*)\n)(?:\S+\t\3\n)*/m
 
 export const macInHostsFile = (text: string): string | undefined => blockPattern.exec(text)?.[2]
 
-export const fillHostsFile = (
+/** As in Docker, the lines that a container has appended last only until it stops. */
+export function fillHostsFile(
   text: string,
   addressesOf: (mac: string) => readonly string[],
-): string =>
-  text.replace(
-    blockPattern,
-    (_, comment, mac, names) =>
-      comment +
-      addressesOf(mac)
-        .map((address) => `${address}\t${names}\n`)
-        .join(''),
-  )
+): string {
+  const match = blockPattern.exec(text)
+  if (!match) return text
+  const [block, comment, mac = '', names] = match
+  const entries = addressesOf(mac).map((address) => `${address}\t${names}\n`)
+  const appended = entries.length > 0 ? text.slice(match.index + block.length) : ''
+  return [text.slice(0, match.index), comment, ...entries, appended].join('')
+}

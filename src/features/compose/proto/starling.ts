@@ -40,7 +40,6 @@ export interface AssignComposeRequest {
 
 export interface ComposeFileInfo {
   readonly members: readonly string[]
-  readonly override: string
   readonly needsIsolation: boolean
 }
 

@@ -149,7 +149,7 @@ test('ndots goes into our resolv.conf, and stays hidden from Docker', () => {
   assert.equal(reorderSearchLine(text, 'local-first')?.length, text.indexOf(' lan'))
 })
 
-test("a hosts file follows its container's address, and keeps what the container has added", () => {
+test("a hosts file follows its container's address, and keeps what the container has added until it stops", () => {
   const plan = planOf({
     web: { hostname: 'mail', domainname: 'example.org', extra_hosts: ['host=host-gateway'] },
   })
@@ -164,7 +164,7 @@ test("a hosts file follows its container's address, and keeps what the container
   ])
   assert.equal(
     fillHostsFile(moved, () => []),
-    text,
+    text.replace(/.*added\n/, ''),
   )
 })
 
