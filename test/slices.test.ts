@@ -63,16 +63,32 @@ describe('the slices', () => {
       [e2e('b'), 200],
       [e2e('c'), 60],
       [e2e('d'), 40],
-      ...['x', 'y', 'z'].map((name) => [e2e(name), 400] as const),
+      ...['w', 'x', 'y', 'z'].map((name) => [e2e(name), 400] as const),
     ])
     assert.deepEqual(
       [...divideTests([...durations.keys()], durations).slices.values()],
-      [[e2e('x')], [e2e('y')], [e2e('z')], [e2e('a')], [solitary], [e2e('b'), e2e('c'), e2e('d')]],
+      [
+        [e2e('w')],
+        [e2e('x')],
+        [e2e('y')],
+        [e2e('z')],
+        [e2e('a')],
+        [solitary],
+        [e2e('b'), e2e('c'), e2e('d')],
+      ],
     )
   })
 
   it('are each chosen by some commit', () => {
-    const hashes = ['0000000f', '00000010', '00000020', '00000030', 'a0000000', '00000050']
+    const hashes = [
+      '0000000f',
+      '00000010',
+      '00000020',
+      '00000030',
+      'a0000010',
+      '00000050',
+      '00000060',
+    ]
     assert.deepEqual(hashes.map(sliceOfCommit), sliceNumbers)
   })
 })
@@ -84,8 +100,8 @@ describe('a run', () => {
       [
         'in this run: the fixed set, N files',
         'left to npm test -- --slice 1: N files',
-        'in this run: slice 2 of 6, N files',
-        ...[3, 4, 5, 6].map((number) => `left to npm test -- --slice ${number}: N files`),
+        'in this run: slice 2 of 7, N files',
+        ...[3, 4, 5, 6, 7].map((number) => `left to npm test -- --slice ${number}: N files`),
       ],
     )
   })
@@ -96,8 +112,8 @@ describe('a run', () => {
   })
 
   for (const [args, message] of [
-    ['--slice 7', "there is no slice '7': choose 1, 2, 3, 4, 5, 6 or all"],
-    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6 or all'],
+    ['--slice 8', "there is no slice '8': choose 1, 2, 3, 4, 5, 6, 7 or all"],
+    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7 or all'],
     ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['test/nowhere', 'no tests in test/nowhere'],

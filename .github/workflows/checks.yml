@@ -27,6 +27,8 @@ jobs:
             command: npm run setup && npm test -- --slice 5
           - part: slice 6
             command: npm run setup && npm test -- --slice 6
+          - part: slice 7
+            command: npm run setup && npm test -- --slice 7
     runs-on: ubuntu-24.04
     timeout-minutes: 35
     # The tests need root on Debian 12, and make namespaces.
