@@ -137,6 +137,16 @@ test('volumes, fixed addresses and namespaces are named only if they are split',
   assert.equal(findMissingCompanion(plan.project, { names: ['side'], here: ['job'] }), undefined)
 })
 
+test('an internal service keeps only the resolvers that it can reach', () => {
+  const services = {
+    db: { dns: ['192.0.2.1', '10.9.0.5'] },
+    unbound: { networks: { default: { ipv4_address: '10.9.0.5' } } },
+  }
+  assert.deepEqual(planOf(services, { default: { internal: true } }).members[0]?.ownDns, [
+    '10.9.0.5',
+  ])
+})
+
 test('ndots goes into our resolv.conf, and stays hidden from Docker', () => {
   const plan = planOf({ web: { dns_opt: ['ndots:3'] } })
   assert.match(

@@ -296,6 +296,14 @@ function isKnownDifference(
     result.includes(service) &&
     (subject === `a container of ${service}` ||
       (project !== client.project && [name, hostname].includes(subject)))
+  // On an external network that it has, Docker answers another project's service from this host alone.
+  const isNeighbour = ({ host, project, service, addresses }: Container) =>
+    host === client.host &&
+    project !== client.project &&
+    result.includes(service) &&
+    addresses.keys().some((network) => network !== 'starling' && client.addresses.has(network))
+  const isPart = result.split(',').every((service) => expected.split(',').includes(service))
+  if (isAskedAsWritten && isPart && spread.some(isNeighbour)) return true
   // Only a container that is younger than the client may hide another one.
   const mayAnswer = ({ createdAt }: Container) => expected === '' || createdAt > client.createdAt
   return isAskedAsWritten && spread.filter(mayAnswer).some(isAnsweredByDocker)

@@ -124,7 +124,11 @@ function planMember(
     ...host.gateways,
     ...Object.values(clusterNameserverByFamily).map(({ text }) => text),
   ]
-  const ownDns = (service.dns ?? host.resolver.dns).filter((each) => !ours.includes(each))
+  // Docker would wait for a resolver that an internal service cannot reach, where on one host it fails at once.
+  const hasWayOut = attachments.some(([{ internal }]) => !internal)
+  const ownDns = (service.dns ?? host.resolver.dns).filter(
+    (each) => !ours.includes(each) && (hasWayOut || isInProject(each, project)),
+  )
   const links = linksOf(service, project)
   const declaration = {
     networks: attachments.map(([network, { aliases = [] }]) => ({
@@ -141,6 +145,12 @@ function planMember(
   }
   return { name, service, attachments, ownDns, declaration }
 }
+
+const isInProject = (address: string, { services }: Project): boolean =>
+  address.startsWith('127.') ||
+  [...services.values()]
+    .flatMap(({ networks = {} }) => Object.values(networks))
+    .some((each) => each?.ipv4_address === address || each?.ipv6_address === address)
 
 /** A link leads to one container, which Compose also links under two numbered names. */
 function linksOf(

@@ -100,15 +100,16 @@ function resolverOptionLines({ host }: Plan, { service }: PlannedMember): string
 function portLines({ service: { ports }, declaration, attachments }: PlannedMember): string[] {
   if (!ports) return []
   if (isInternalOnly(declaration)) return [replace('ports', [])]
-  const address = attachments.find(([{ internal }]) => !internal)?.[0].driver_opts?.[
-    hostBindingOption
+  const bindings = attachments
+    .filter(([{ internal }]) => !internal)
+    .map(([{ driver_opts }]) => driver_opts?.[hostBindingOption])
+  if (!bindings.some(Boolean)) return []
+  // The network with the default route decides, and before Docker 28 another one may now have that route.
+  const [host_ip = '0.0.0.0'] = bindings
+  return [
+    replace(
+      'ports',
+      ports.map((port) => ({ host_ip, ...port })),
+    ),
   ]
-  return address
-    ? [
-        replace(
-          'ports',
-          ports.map((port) => ({ host_ip: address, ...port })),
-        ),
-      ]
-    : []
 }
