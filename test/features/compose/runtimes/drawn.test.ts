@@ -24,10 +24,11 @@ test('drawn projects behave as on one host', (t) =>
       await t.test(`SEED=${seed}`, async (t) => {
         const random = new Random(seed)
         const projects = drawProjects(random)
-        // The operator may have created the external network on any of the hosts.
+        // The operator may have created the external network on any of the hosts, and must have for a named interface.
+        const isRequired = projects.some(({ file }) => file.includes(`to-${externalNetwork}`))
         for (const host of cluster)
           await host.sh(`docker network prune -f --filter label=drawn
-            ${random.chance(0.5) ? `docker network create --label drawn ${externalNetwork}` : ''}`)
+            ${random.chance(0.5) || isRequired ? `docker network create --label drawn ${externalNetwork}` : ''}`)
         const { compared, differences, known } = await compareWithCompose(
           { reference, cluster, router: site.router },
           projects,

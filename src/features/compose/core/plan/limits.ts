@@ -90,13 +90,13 @@ function sharedVolumeWarnings({ services }: Project, { here, elsewhere }: Split)
   )
 }
 
-function networkWarnings({ project, networks, host }: Plan, split: Split): string[] {
+function networkWarnings({ project, networks }: Plan, split: Split): string[] {
   return networks.flatMap(({ key, name, external, internal, fate, localPart, driver }) => {
     const attachmentOf = (name: string) => project.services.get(name)?.networks?.[key]
     const [here = [], elsewhere = []] = [split.here, split.elsewhere].map((names) =>
       names.filter((name) => attachmentOf(name) !== undefined),
     )
-    if (external && !internal && here.length > 0 && !host.dockerNetworks.has(name))
+    if (external && !internal && here.length > 0 && fate === 'replaced')
       return `Docker has no network ${name} here, so it counts as an open one: if it is to be internal or have options, create it first`
     if (!localPart || driver === 'overlay' || here.length === 0 || elsewhere.length === 0) return []
     if (fate === 'local')
