@@ -97,6 +97,16 @@ test("a network stays with Docker only if something needs it there, and starling
   )
 })
 
+test('IPv6 puts a network first only if it has a gateway', () => {
+  const orderIf = (internal: boolean) =>
+    planOf(
+      { db: { networks: { a: null, b: null } } },
+      { a: { internal }, b: { internal, enable_ipv6: true } },
+    ).members[0]?.attachments.map(([{ key }]) => key)
+  assert.deepEqual(orderIf(false), ['b', 'a'])
+  assert.deepEqual(orderIf(true), ['a', 'b'])
+})
+
 test('only networks that forbid something need isolation', () => {
   const services = {
     web: { networks: { default: null, back: null } },

@@ -182,8 +182,11 @@ const compareAsDocker = (
 ): number =>
   (onB.gw_priority ?? 0) - (onA.gw_priority ?? 0) ||
   Number(a.internal ?? false) - Number(b.internal ?? false) ||
-  Number(b.enable_ipv6 ?? false) - Number(a.enable_ipv6 ?? false) ||
+  Number(hasIpv6Gateway(b)) - Number(hasIpv6Gateway(a)) ||
   compareStrings(a.name, b.name)
+
+const hasIpv6Gateway = ({ enable_ipv6 = false, internal }: PlannedNetwork): boolean =>
+  enable_ipv6 && !internal
 
 /** The primary network gets the service's `mac_address`, and gives the container its first address. */
 export const isPrimaryNetworkLocal = ({ attachments }: PlannedMember): boolean =>
