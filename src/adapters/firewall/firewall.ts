@@ -44,6 +44,7 @@ import {
   stopPrespawnedNft,
 } from './program.ts'
 import { surveyHostFirewall } from './survey.ts'
+import { createTableWriter } from './table-writer.ts'
 
 export interface FirewallOptions {
   readonly name: string
@@ -92,15 +93,16 @@ export function createFirewall({
       changed()
     },
   })
+  const tableWriter = createTableWriter(name, ownTables, managedTables)
   /** The tables that are known to be absent. An earlier run may have left the others behind. */
   const absentTables = new Set<NftTableDefinition>()
   let forwardState: ForwardTableState | undefined
   const writeForwardTable = async (state: ForwardTableState | undefined) => {
-    const names = kernelTableNames(name, forwardTable)
     forwardState = state
     if (state) absentTables.delete(forwardTable)
-    else managedTables.forget(names)
-    const outcome = state && (await managedTables.reconcile(names, forwardTable.contents(state)))
+    else await tableWriter.release(forwardTable)
+    const outcome =
+      state && (await tableWriter.reconcile(forwardTable, forwardTable.contents(state)))
     for (const table of state ? [formerDockerTable] : [formerDockerTable, forwardTable]) {
       if (!absentTables.has(table)) await removeTable(name, table, write)
       absentTables.add(table)
@@ -194,7 +196,7 @@ export function createFirewall({
     const isThere =
       writtenResources.has(resource) ||
       (table ? leftovers.hasTable(table) : leftovers.mayHaveForwardRules)
-    if (table) managedTables.forget(kernelTableNames(name, table))
+    if (table) await tableWriter.release(table)
     else absentTables.clear()
     if (isThere) await (table ? removeTable(name, table, write) : forwardRules.remove())
     writtenResources.delete(resource)
@@ -208,7 +210,7 @@ export function createFirewall({
     writtenResources.add(request.resource)
     if (request.table) {
       const contents = validateBridgeName(request.table.contents(request.desired))
-      return managedTables.reconcile(kernelTableNames(name, request.table), contents, request)
+      return tableWriter.reconcile(request.table, contents, request)
     }
     await catchUp()
     if (request.isResync) managedTables.forget(kernelTableNames(name, forwardTable))
@@ -243,11 +245,12 @@ export function createFirewall({
       changed = callback
     },
     lastWrittenTables: () => tables,
-    stop() {
+    async stop() {
       isStopped = true
       schedulePrespawn()
       managedTables.stop()
-      return stopListening()
+      if (!dryWrite) await tableWriter.separate()
+      await stopListening()
     },
   }
 }

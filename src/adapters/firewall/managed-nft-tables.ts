@@ -63,6 +63,7 @@ export class ManagedNftTables {
    */
   #unexplainedCommits = 0
   readonly #delayCancellers = new Set<() => void>()
+  #isStopped = false
 
   constructor(deps: ManagedNftTablesDeps) {
     this.#deps = deps
@@ -136,6 +137,7 @@ export class ManagedNftTables {
 
   /** Cancels the table repairs that the rate limit has delayed. */
   stop(): void {
+    this.#isStopped = true
     for (const end of this.#delayCancellers) end()
   }
 
@@ -189,6 +191,7 @@ export class ManagedNftTables {
       reject(new ProgramError('the agent is stopping'))
     }
     this.#delayCancellers.add(end)
+    if (this.#isStopped) end()
     return promise.finally(() => this.#delayCancellers.delete(end))
   }
 }

@@ -75,7 +75,8 @@ export async function listenForDns(
     answerAll()
   }
   udp.on('message', (query, from) => {
-    if (from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
+    const isHeartbeat = query.length === 0
+    if (isHeartbeat || from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
     queuedQueries.push({ query, from })
     queriesThisTurn += 1
     if (queriesThisTurn === 1) setImmediate(endTurn)

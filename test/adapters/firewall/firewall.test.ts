@@ -26,6 +26,7 @@ import { NftablesListener } from '../../../src/adapters/netlink/nftables-listene
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import type { DesiredMasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
+import { hostChainBases, type NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/tables.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
@@ -112,10 +113,13 @@ let firewall: Firewall
 
 const firewalls: Firewall[] = []
 
-function started(write: FirewallCommandRunner = runProgram): Firewall {
+function started(
+  write: FirewallCommandRunner = runProgram,
+  ownTables = starlingNftTables,
+): Firewall {
   const listen: NftListenerFactory = (handlers) => new NftablesListener(handlers)
   const port = createFirewall({
-    ownTables: starlingNftTables,
+    ownTables,
     name: 'starling',
     clock: realClock,
     listen,
@@ -212,7 +216,7 @@ function guard(): void {
     assert.deepEqual(await absences(), [true])
     await configure(wanted)
     assert.deepEqual(await absences(), [false])
-    sh('nft flush chain inet starling-tunnel input')
+    sh('nft flush chain inet starling-tunnel local-in')
     assert.deepEqual(await absences(), [true])
   })
 
@@ -223,16 +227,48 @@ function guard(): void {
     await configure(wanted)
     const fresh = plain()
     await configure(letting(['10.9.0.1', '172.16.8.0/22'], ['10.9.0.2', '172.16.12.0/22']))
-    sh(`nft 'table inet starling-tunnel { set old { type mark; }; chain input { policy drop; }; }'`)
+    sh(
+      `nft 'table inet starling-tunnel { set old { type mark; }; chain local-in { policy drop; }; }'`,
+    )
     const before = sets()
     await restartWith(wanted)
     assert.deepEqual(sets(), before)
     assert.equal(plain(), fresh)
   })
 
+  test('does not fail because of a table that shares its chains', async () => {
+    const tenant: NftTableDefinition<{ rule: string }> = {
+      name: 'tenant',
+      suffix: '-tenant',
+      part: 'tenant',
+      carrier: tunnelGuardTable,
+      contents: ({ rule }) => ({
+        sets: [],
+        chains: [{ name: 'own', base: hostChainBases.input, rules: [rule] }],
+        marker: /dport 9/,
+      }),
+    }
+    const port = started(runProgram, [tunnelGuardTable, tenant])
+    const writeBoth = async (rule: string, sender: string) => {
+      const { guard: desired } = letting([sender, '172.16.4.0/22'])
+      const outcomes = await Promise.all([
+        port.reconcile({ resource: 'guard', table: tunnelGuardTable, desired }),
+        port.reconcile({ resource: 'tenant', table: tenant, desired: { rule } }),
+      ])
+      assert.ok(listed().includes(sender))
+      return outcomes.map(({ error }) => error === undefined)
+    }
+    assert.deepEqual(await writeBoth('nonsense', '10.9.0.1'), [true, false])
+    assert.deepEqual(await writeBoth('th dport 9 drop', '10.9.0.2'), [true, true])
+    assert.match(listed(), /dport 9 /)
+    assert.equal(sh('nft list chains').match(/hook input/g)?.length, 1)
+    await port.reconcile({ resource: 'tenant', table: tenant, desired: undefined })
+    assert.doesNotMatch(sh('nft list ruleset'), /dport 9 |tenant/)
+  })
+
   test('is restored, and removed without a tunnel', async () => {
     await configure(letting(['10.9.0.1', '172.16.4.0/22']))
-    sh('nft flush chain inet starling-tunnel input')
+    sh('nft flush chain inet starling-tunnel local-in')
     const answer = await configure(letting(['10.9.0.1', '172.16.4.0/22']))
     assert.deepEqual(answer, { restored: ['guard'], failed: [] })
     const restarted = started()

@@ -9,8 +9,7 @@ import type { NftTableContents } from '../../../src/core/kernel/tables/table.ts'
  * Matches port comparisons that the kernel evaluates inline. `udp dport` is slower, because it first calls a function
  * to check the protocol.
  */
-const inlinePortComparison = /^(th [sd]port|@th,\d+,16) \d+ /
-const earlyReturnRule = /^th [sd]port != \d+ return$/
+const inlinePortComparison = /^(th [sd]port|@th,\d+,32 & 0x\w+ ==) \d+ /
 
 /**
  * Returns the expensive rules that a packet unrelated to starling would pass through. `nat` chains are ignored, because
@@ -19,9 +18,4 @@ const earlyReturnRule = /^th [sd]port != \d+ return$/
 export const findExpensiveRules = ({ chains }: NftTableContents): string[] =>
   chains
     .filter(({ base }) => base?.startsWith('type filter'))
-    .flatMap(({ rules }) => {
-      const end = rules.findIndex((rule) => earlyReturnRule.test(rule))
-      return (end < 0 ? rules : rules.slice(0, end)).filter(
-        (rule) => !inlinePortComparison.test(rule),
-      )
-    })
+    .flatMap(({ rules }) => rules.filter((rule) => !inlinePortComparison.test(rule)))

@@ -1,6 +1,6 @@
 /** The nftables table that records which prefixes packets are sent to and received from. It modifies no packet. */
 
-import { type Address, addressBitLength } from '../../ip/address.ts'
+import { type Address, addressBitLength, type Family } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
 import {
   families,
@@ -38,10 +38,14 @@ export const trafficActivityTable: NftTableDefinition<TrafficTrackingConfig> = {
 }
 
 const directions = [
-  { name: 'sent', hook: 'postrouting', link: 'oifname', port: 'sport', address: 'daddr' },
-  { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
+  { name: 'sent', link: 'oifname', port: 'sport', address: 'daddr' },
+  { name: 'heard', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
+/**
+ * One chain records both directions, because each further one would cost every packet of the host. It misses the replies
+ * to the host's own packets, so those paths are only checked more often.
+ */
 function buildActivityTable({
   groups,
   bridge,
@@ -55,28 +59,44 @@ function buildActivityTable({
         elements: [],
       })),
     ),
-    chains: directions.map(({ name, hook, link, port, address }) => ({
-      name,
-      base: `type filter hook ${hook} priority 300`,
-      rules: [
-        `${link} "${bridge}" return`,
-        `udp ${port} ${probePort} return`,
-        ...groups.map(({ within, length }) => {
-          const family = within[0]?.family ?? 4
-          const field = `${nftKeywordByFamily[family]} ${address}`
-          const [mask] = prefix(
-            family,
-            (1n << BigInt(addressBitLength(family))) - 1n,
-            length,
-          ).text.split('/')
-          const texts = within.map(({ text }) => text).join(', ')
-          // Write a single prefix without braces, because nftables matches it faster than a set with one element.
-          const match = within.length > 1 ? `{ ${texts} }` : texts
-          return `${field} ${match} update @${name}${family} { ${field} & ${mask} }`
-        }),
-      ],
-    })),
+    chains: [
+      ...directions.map(({ name, link, port, address }) => ({
+        name: `record-${name}`,
+        rules: [
+          `${link} "${bridge}" return`,
+          `udp ${port} ${probePort} return`,
+          ...groups.map((group) => {
+            const { family, match, key } = expressionsFor(group, address)
+            return `${match} update @${name}${family} { ${key} }`
+          }),
+        ],
+      })),
+      {
+        name: 'postrouting',
+        base: 'type filter hook postrouting priority 300',
+        rules: [
+          'oif "lo" accept',
+          ...directions.flatMap(({ name, address }) =>
+            groups.map((group) => `${expressionsFor(group, address).match} jump record-${name}`),
+          ),
+        ],
+      },
+    ],
     marker: /update @sent/,
     bridge,
   }
+}
+
+function expressionsFor(
+  { within, length }: TrafficTrackingConfig['groups'][number],
+  address: 'saddr' | 'daddr',
+): { family: Family; match: string; key: string } {
+  const family = within[0]?.family ?? 4
+  const field = `${nftKeywordByFamily[family]} ${address}`
+  const allOnes = (1n << BigInt(addressBitLength(family))) - 1n
+  const [mask] = prefix(family, allOnes, length).text.split('/')
+  const texts = within.map(({ text }) => text).join(', ')
+  // Write a single prefix without braces, because nftables matches it faster than a set with one element.
+  const match = within.length > 1 ? `{ ${texts} }` : texts
+  return { family, match: `${field} ${match}`, key: `${field} & ${mask}` }
 }

@@ -34,6 +34,8 @@ export interface NftTableDefinition<State = unknown> {
    * it does not outlive the agent.
    */
   readonly hasOwner?: true
+  /** The table whose chains run this table's filter rules while both exist. It can carry only one other table. */
+  readonly carrier?: NftTableDefinition
   contents(state: State): NftTableContents
 }
 
@@ -79,6 +81,15 @@ export interface NftTableChain {
   readonly base?: string
   readonly rules: readonly string[]
 }
+
+/** The base chains that two tables share. Every packet of the host passes them, so each rule starts with a cheap test. */
+export const hostChainBases = {
+  prerouting: 'type filter hook prerouting priority -300',
+  /** After the operator's rules. */
+  input: 'type filter hook input priority 300',
+  /** Before the operator's rules in the table `raw`, and before the chains of an earlier version. */
+  output: 'type filter hook output priority -302',
+} as const
 
 export const families = [4, 6] as const
 export const nftKeywordByFamily = { 4: 'ip', 6: 'ip6' } as const

@@ -7,6 +7,7 @@ import { type Address, addressBitLength } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
+  hostChainBases,
   isInterfaceNameUsableInRules,
   type NftTableChain,
   type NftTableContents,
@@ -65,24 +66,27 @@ function buildGuardTable(wanted: TunnelGuardConfig): NftTableContents {
         rules: own.map(({ prefix }) => acceptInnerSourceRule(prefix)),
       })),
     ],
-    marker: /^\s*udp dport \d+ drop$/m,
+    // Needs both the final drop and the rule at the input hook that leads to it. The one for port 53 is a tenant's.
+    marker: /^table(?=.*\budp dport \d+ drop$).*hook input[^}]*th dport (?!53 )/ms,
   }
 }
 
 const senderChainName = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
 function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
-  const rulesForTunnelPort = (rules: readonly string[]) => [
-    // Return early for packets to other ports, because every packet of the host traverses these chains. Comparing the
-    // port is the cheapest test available.
-    `th dport != ${port} return`,
-    ...rules.map((rule) => `udp dport ${port} ${rule}`),
-  ]
+  // A failed comparison of the port is the cheapest way past a rule, cheaper than a `return`.
+  const toPort = `th dport ${port}`
+  const forUdp = (rules: readonly string[]) => rules.map((rule) => `udp dport ${port} ${rule}`)
+  const output = {
+    name: 'local-out',
+    base: hostChainBases.output,
+    rules: [`${toPort} meta l4proto udp notrack`],
+  }
   return [
     {
-      name: 'prerouting',
-      base: 'type filter hook prerouting priority -300',
-      rules: rulesForTunnelPort([
+      name: 'arriving',
+      rules: forUdp([
+        ...(isTracked ? [] : ['fib daddr type local notrack accept']),
         // Drop tunnel packets that containers (`@sources`) send to cluster hosts (`@hosts`). Masquerading would give a
         // forged packet this host's address, so the receiver would trust it. `@hosts` comes first because it is faster
         // to match than `@sources`.
@@ -90,22 +94,18 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
           (v) =>
             `${nftKeywordByFamily[v]} daddr @hosts${v} ${nftKeywordByFamily[v]} saddr @sources${v} drop`,
         ),
-        ...(isTracked ? [] : ['fib daddr type local notrack']),
       ]),
     },
     {
-      name: 'output',
-      base: 'type filter hook output priority -300',
-      rules: isTracked ? [] : rulesForTunnelPort(['notrack']),
-    },
-    {
-      name: 'input',
-      base: 'type filter hook input priority -10',
-      rules: rulesForTunnelPort([
+      name: 'guard',
+      rules: forUdp([
         ...families.map((v) => `${nftKeywordByFamily[v]} saddr vmap @senders${v}`),
         'drop',
       ]),
     },
+    { name: 'prerouting', base: hostChainBases.prerouting, rules: [`${toPort} goto arriving`] },
+    { name: 'local-in', base: hostChainBases.input, rules: [`${toPort} goto guard`] },
+    ...(isTracked ? [] : [output]),
   ]
 }
 

@@ -9,11 +9,13 @@ import { clusterNameserverByFamily } from '../../../core/addresses/dns-names.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,
+  hostChainBases,
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
   nftKeywordByFamily,
 } from '../../../core/kernel/tables/table.ts'
+import { tunnelGuardTable } from '../../../core/kernel/tables/tunnel-guard.ts'
 
 /** The port of the agent's DNS server. Queries are redirected to it, so port 53 stays free for other programs. */
 export const dnsListenPort = 7853
@@ -37,6 +39,11 @@ const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 
 /** Matches a DNS query. The port is tested first, because that is cheapest and rules out nearly every packet. */
 const dnsQueryMatch = 'th dport 53 meta l4proto { tcp, udp }'
+/** The type and code of "port unreachable", which stand where other headers have their source port. */
+const portUnreachable = { 4: 0x0303, 6: 0x0104 } as const
+const bitsNeverFromAgent = ~(dnsListenPort | portUnreachable[4] | portUnreachable[6]) & 0xffff
+/** One test for the agent's port and both errors. It rules out 31 of 32 ports, and is fastest on a word of 32 bits. */
+const mayComeFromAgent = `@th,0,32 & 0x${bitsNeverFromAgent.toString(16)}0000 == 0`
 const fromContainer = 'meta iifkind "bridge"'
 
 /**
@@ -58,6 +65,7 @@ export const dnsRedirectTable: NftTableDefinition<DnsRedirectConfig> = {
   name: 'dnsRedirect',
   suffix: '-dns',
   part: 'dns',
+  carrier: tunnelGuardTable,
   contents: buildRedirectTable,
 }
 
@@ -84,7 +92,7 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
       },
     ],
     chains: [...failoverChains, ...natChains(redirect), ...portRewriteChains, outputChain],
-    marker: /udp dport set \d+$/m,
+    marker: /jump destination$/m,
     bridge: redirect.bridge,
   }
 }
@@ -96,7 +104,7 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
  */
 const failoverChains: readonly NftTableChain[] = [
   {
-    name: 'switch',
+    name: 'dns-failover',
     rules: families.map(
       (v) =>
         `meta nfproto != @alive ${nftKeywordByFamily[v]} daddr @nameservers${v} ct original zone set ${fallbackZone}`,
@@ -104,8 +112,8 @@ const failoverChains: readonly NftTableChain[] = [
   },
   {
     name: 'prerouting',
-    base: 'type filter hook prerouting priority raw',
-    rules: [`${dnsQueryMatch} ${fromContainer} jump switch`],
+    base: hostChainBases.prerouting,
+    rules: [`${dnsQueryMatch} ${fromContainer} jump dns-failover`],
   },
 ]
 
@@ -157,24 +165,22 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
  */
 const portRewriteChains: readonly NftTableChain[] = [
   {
-    name: 'to-agent',
-    base: 'type filter hook input priority 300',
-    rules: [
-      'th dport != 53 return',
-      ...rulesPerProtocolAndFamily(
-        (protocol, v) =>
-          `${protocol} dport 53 ${nftKeywordByFamily[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
-      ),
-    ],
+    name: 'dns-to-agent',
+    rules: rulesPerProtocolAndFamily(
+      (protocol, v) =>
+        `${protocol} dport 53 ${nftKeywordByFamily[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
+    ),
   },
+  { name: 'local-in', base: hostChainBases.input, rules: ['th dport 53 jump dns-to-agent'] },
   {
-    name: 'agent-port',
+    name: 'dns-from-agent',
     rules: [
       // The agent sends heartbeat packets to its own DNS port. Each one renews an expiring entry in the `alive` set,
-      // which tells the other rules that the agent is running.
+      // which tells the other rules that the agent is running. The packet goes on, because two tables have that set
+      // until a restarted agent has written both.
       ...families.map(
         (v) =>
-          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftKeywordByFamily[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
+          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftKeywordByFamily[v]} daddr @gateways${v} update @alive { meta nfproto } notrack accept`,
       ),
       // Drop "connection refused" resets, so that clients retry while the agent restarts. The rule matches sequence
       // number 0, because a reset has that number only when it answers a SYN.
@@ -185,24 +191,21 @@ const portRewriteChains: readonly NftTableChain[] = [
         (protocol, v) =>
           `${protocol} sport ${dnsListenPort} ${nftKeywordByFamily[v]} saddr @gateways${v} ${protocol} sport set 53`,
       ),
+      ...families.map((v) =>
+        dropPortClosedRule(
+          `${icmp[v]} type destination-unreachable @th,${icmpErrorPortOffset[v]},16 ${dnsListenPort}`,
+          v,
+        ),
+      ),
     ],
   },
 ]
 
 /** Every outgoing packet traverses this chain, so each rule starts with the cheapest possible test. */
 const outputChain: NftTableChain = {
-  name: 'output',
-  base: 'type filter hook output priority -301',
-  rules: [
-    `${dnsQueryMatch} jump switch`,
-    `th sport ${dnsListenPort} jump agent-port`,
-    ...families.map((v) =>
-      dropPortClosedRule(
-        `@th,${icmpErrorPortOffset[v]},16 ${dnsListenPort} ${icmp[v]} type destination-unreachable`,
-        v,
-      ),
-    ),
-  ],
+  name: 'local-out',
+  base: hostChainBases.output,
+  rules: [`${dnsQueryMatch} jump dns-failover`, `${mayComeFromAgent} jump dns-from-agent`],
 }
 
 /**
