@@ -204,3 +204,13 @@ function deepFreeze<T>(value: T): T {
   }
   return value
 }
+
+/** Returns the warnings of the settings that are switched on, among `keys`. */
+export const warningsOfSwitches = (
+  { schema, settings }: LoadedConfig,
+  keys: readonly string[] = schema.keys,
+): string[] =>
+  settings
+    .map(stringifySetting)
+    .filter(({ key, values }) => keys.includes(key) && values.join() === 'true')
+    .flatMap(({ key }) => schema.fieldOf(key).warningIfOn ?? [])

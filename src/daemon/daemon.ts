@@ -294,6 +294,7 @@ class Daemon {
       settings,
       effects: this.#featureEffects,
       explain: api.explain,
+      ownTables: features.ownTables,
       metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
       deliver: this.#deliver,
       reportProblem: this.#reportProblem,

@@ -6,6 +6,7 @@ import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { Address } from '../core/ip/address.ts'
+import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
 import type { CoreConfig } from '../core/vocabulary/config.ts'
 import type { AgentEvent, ProblemReport } from '../core/vocabulary/event.ts'
 import type { LogNoteFormatter } from '../messages/catalogue.ts'
@@ -82,6 +83,8 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   /** A histogram of how long route writes took. */
   readonly routeWriteDurations: DurationHistogram
   readonly offers: ApisOfferedByFeatures
+  /** Every table that an agent can write, also those of the features that are off. */
+  readonly ownTables: readonly NftTableDefinition[]
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
   readonly describe: LogNoteFormatter

@@ -1,7 +1,7 @@
 /** Implements `starling set`, which changes the settings file and restarts the agent. */
 
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { stringifySetting } from '../../config/config.ts'
+import { stringifySetting, warningsOfSwitches } from '../../config/config.ts'
 import type { SettingEdits } from '../../config/edit.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { isSubnetOfPool } from '../../core/ip/pool.ts'
@@ -79,7 +79,8 @@ async function applyEditsAndRestart(
     await steps.perform('settings', ['write', `${values} to ${file.path}`], () =>
       replaceFileKeepingPermissions(file.path, newContents),
     )
-  for (const warning of plan.warnings) steps.print('warning', warning)
+  for (const warning of [...plan.warnings, ...warningsOfSwitches(plan, [...edits.keys()])])
+    steps.print('warning', warning)
   await adviseOnFirewall({ ...host, mayOpen: options.openFirewall === true }, steps)
 
   const service = (await file.service?.isActiveOrEnabled()) ? file.service : undefined

@@ -8,6 +8,7 @@ import {
 } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
+import { warningsOfSwitches } from '../../config/config.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { invitationEnvVarName } from '../../config/names.ts'
@@ -257,7 +258,8 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
           })
       },
     )
-  for (const warning of plan.warnings) steps.print('warning', warning)
+  for (const warning of [...plan.warnings, ...warningsOfSwitches(plan)])
+    steps.print('warning', warning)
   const admission =
     config.operatorKeys.length > 0
       ? 'hosts need a certificate, or --join-token beside --join'

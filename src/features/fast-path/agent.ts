@@ -20,6 +20,7 @@ import { countOffloadedBetween, countOffloadedIn } from './count-offloaded.ts'
 import { flowtableCommands } from './flowtable-commands.ts'
 import { OwnedTable } from './owned-table.ts'
 import { watchSavedRules } from './saved-rules.ts'
+import { watchFirewall } from './watch-firewall.ts'
 
 /** Runs before the core starts, so that none of its effects is missed. */
 export async function listen(context: DaemonContext): Promise<RunningFeature> {
@@ -82,11 +83,14 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       withSocket((opened) => countOffloadedBetween(opened, ends)).catch(() => undefined),
   }
   const savedRules = watchSavedRules(context, `inet ${name}`)
+  const firewall = watchFirewall(context.clock, context.ownTables, () =>
+    deliver({ type: 'host-rules-changed' }),
+  )
   return {
     async close() {
       unsubscribe()
       await writing
-      await Promise.all([table.remove(), savedRules.stop(), socket?.close()])
+      await Promise.all([table.remove(), savedRules.stop(), firewall.stop(), socket?.close()])
     },
   }
 }

@@ -11,6 +11,8 @@ const settings = assignSettingsToGroup('Host network', {
       'Forwards established connections between containers of different hosts by an nftables flowtable, which saves CPU time (docs/guides/fast-path.md).',
     tradeOffs:
       "The host's firewall rules and counters see only the first packets of such a connection. Needs Linux 5.13 with flowtables, and nft 1.0.2.",
+    warningIfOn:
+      'with the fast path, the output of nft list ruleset may not load at boot, which would leave the host without its firewall -> delete the table starling-fast from any rules that you save',
     bounds: 'true or false; not with bridge none',
   }),
 })

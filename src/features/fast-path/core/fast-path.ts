@@ -30,6 +30,7 @@ declare module '../../../core/vocabulary/event.ts' {
     fastPath:
       | { readonly type: 'flowtable-ports-read'; readonly ports: readonly FlowtableDevice[] }
       | { readonly type: 'flowtable-written' }
+      | { readonly type: 'host-rules-changed' }
       /** The kernel has no flowtable. `error` is undefined if a device vanished during the write, or the owner was killed. */
       | { readonly type: 'flowtable-lost'; readonly error: string | undefined }
       | { readonly type: 'busy-subnets-read'; readonly addresses: readonly Address[] }
@@ -71,7 +72,7 @@ const trafficReadIntervalMs = 4_000
 
 interface Write {
   readonly flowtable: DesiredFlowtable | undefined
-  /** The leases and the policy under which flows enter this flowtable. Each is compared by identity. */
+  /** The leases, the policy and the host's rules under which flows enter this flowtable, compared by identity. */
   readonly premises: readonly unknown[]
   readonly expiresAt: Millis
 }
@@ -89,6 +90,7 @@ class FastPath implements FeatureStateMachine {
   #lastWrite: Write | undefined
   #isWriting = false
   #earliestWriteAt: Millis = 0
+  #hostRulesRevision = 0
   #failures = 0
   #error: string | undefined
 
@@ -108,6 +110,7 @@ class FastPath implements FeatureStateMachine {
   handle(event: FeatureEvent): void {
     if (event.type === 'flowtable-ports-read') this.#writeIfOutdated(event.ports)
     if (event.type === 'flowtable-written') this.#handleWritten()
+    if (event.type === 'host-rules-changed') this.#handleHostRulesChange()
     if (event.type === 'flowtable-lost') this.#handleLost(event.error)
     if (event.type === 'busy-subnets-read') this.#base.kernel.reportUnseenTraffic(event.addresses)
   }
@@ -143,7 +146,11 @@ class FastPath implements FeatureStateMachine {
     const flowtable = reasonToOffloadNothing(config, base)
       ? undefined
       : deriveFlowtable(config, base, ports)
-    const premises = [base.ipam.containers, base.featureViews.enforcedPolicy?.()]
+    const premises = [
+      base.ipam.containers,
+      base.featureViews.enforcedPolicy?.(),
+      this.#hostRulesRevision,
+    ]
     const last = this.#lastWrite
     const isCurrent =
       last &&
@@ -156,6 +163,11 @@ class FastPath implements FeatureStateMachine {
     this.#isWriting = true
     this.#earliestWriteAt = now + writeIntervalMsMin
     this.#context.emitToFeatures({ type: 'write-flowtable', flowtable })
+  }
+
+  #handleHostRulesChange(): void {
+    this.#hostRulesRevision += 1
+    this.#scheduleCheck()
   }
 
   #handleWritten(): void {

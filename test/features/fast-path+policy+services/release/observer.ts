@@ -10,6 +10,9 @@ import { type Connection, progressOf, waitForProgress } from './talker.ts'
 export const nft = (host: Pick<LabHost, 'namespace'>, script: string): Promise<string> =>
   runInNamespace(host.namespace, 'nft', script)
 
+/** The ports expire, because flushing their set would be a change of the firewall, which ends all flows. */
+const memoryMs = 1_000
+
 /**
  * Also makes the host as strict as a firewall can be: it drops what conntrack has forgotten or finds out of order. The
  * rule with a label gives every connection room for one, even if it begins while the flowtable is being replaced.
@@ -18,12 +21,12 @@ export async function addObserver(host: LabHost): Promise<void> {
   await nft(
     host,
     `table inet observer {
-      set ports { typeof th sport; flags dynamic; }
+      set ports { typeof th sport; flags dynamic, timeout; timeout ${memoryMs}ms; }
       chain forward {
         type filter hook forward priority 0
         ct label 1 counter
         meta l4proto tcp ct state invalid drop
-        meta l4proto { tcp, udp } add @ports { th sport } add @ports { th dport }
+        meta l4proto { tcp, udp } update @ports { th sport } update @ports { th dport }
       }
     }`,
   )
@@ -68,7 +71,7 @@ async function connectionsSeenByRules(
   hosts: readonly LabHost[],
   connections: readonly Connection[],
 ): Promise<string[]> {
-  for (const host of hosts) await nft(host, 'flush set inet observer ports')
+  await sleep(memoryMs)
   await waitForProgress(connections)
   const seen: string[] = []
   for (const host of hosts) {

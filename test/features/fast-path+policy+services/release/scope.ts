@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { ip, runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { runShellCommand, subnetOf, until } from '../../../e2e/lab.ts'
-import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { waitForBackends } from '../../services/containers.ts'
 import { type FastCluster, metricsAddress } from './cluster.ts'
 import { closeAll, connect, inJob, startContainer } from './containers.ts'
@@ -59,20 +58,23 @@ export async function testScope(t: TestContext, cluster: FastCluster): Promise<v
     await Promise.all([outside.stop(), host.stop()])
   })
 
-  await t.test('large transfers arrive intact, also where checksums are verified', async () => {
-    const setChecksumOffload = async (state: string) => {
+  await t.test(
+    'a large echo, in both directions at once, arrives intact, also where checksums are verified',
+    async () => {
+      const setChecksumOffload = async (state: string) => {
+        for (const { namespace } of [...hosts, first, near, far])
+          await runInNamespace(namespace, 'ethtool', '-K', 'eth0', 'tx', state, 'rx', state)
+      }
+      for (const state of ['off', 'on']) {
+        await setChecksumOffload(state)
+        for (const to of [...near.addresses, ...far.addresses])
+          for (const size of [{ bytes: state === 'on' ? 16_000_000 : 1_000_000 }, {}])
+            assert.equal(await first.talker.ask({ type: 'transfer', to, ...size }), true, to)
+      }
       for (const { namespace } of [...hosts, first, near, far])
-        await runInNamespace(namespace, 'ethtool', '-K', 'eth0', 'tx', state, 'rx', state)
-    }
-    for (const state of ['off', 'on']) {
-      await setChecksumOffload(state)
-      for (const to of [...near.addresses, ...far.addresses])
-        for (const size of [{ bytes: 1_000_000 }, {}])
-          assert.equal(await first.talker.ask({ type: 'transfer', to, ...size }), true, to)
-    }
-    for (const { namespace } of [...hosts, first, near, far])
-      assert.doesNotMatch(await runInNamespace(namespace, 'nstat', '-as'), /CsumErrors/)
-  })
+        assert.doesNotMatch(await runInNamespace(namespace, 'nstat', '-as'), /CsumErrors/)
+    },
+  )
 
   await t.test('a connection to a service takes it, and follows its containers', async () => {
     const labels = `${inJob('shop', 'api')};starling.address=auto`
@@ -124,19 +126,27 @@ export async function testScope(t: TestContext, cluster: FastCluster): Promise<v
     await nft(first.host, 'delete table inet operator')
   })
 
-  await t.test("the guide's commands end a connection that a new rule does not see", async () => {
+  await t.test('a new rule or a new element of a set ends a running connection', async () => {
     const [client = ''] = first.addresses
-    const connections = await connect(first, { ...near, addresses: near.addresses.slice(0, 1) })
-    await waitUntilOffloaded(hosts, connections)
-    const commands = readCodeBlockFromGuide(
-      'docs/guides/fast-path.md',
-      'Your rules and counters',
-      0,
-      { '10.48.4.7': client },
+    await nft(
+      near.host,
+      `table inet operator {
+        set banned { type ipv4_addr; }
+        chain forward { type filter hook forward priority 0; ip saddr @banned drop; }
+      }`,
     )
-    await runShellCommand(near.host, `${commands} || true`)
-    await assertEndWithinTwoSeconds(connections)
-    await closeAll(connections)
-    await runShellCommand(near.host, 'iptables -F FORWARD')
+    const rule = `FORWARD -s ${client} -j DROP`
+    for (const [ban, lift] of [
+      [`iptables-nft -I ${rule}`, `iptables-nft -D ${rule}`],
+      [`nft add element inet operator banned { ${client} }`, 'nft delete table inet operator'],
+      [`iptables-legacy -t mangle -I ${rule}`, `iptables-legacy -t mangle -D ${rule}`],
+    ] as const) {
+      const connections = await connect(first, { ...near, addresses: near.addresses.slice(0, 1) })
+      await waitUntilOffloaded(hosts, connections)
+      await runShellCommand(near.host, ban)
+      await assertEndWithinTwoSeconds(connections)
+      await closeAll(connections)
+      await runShellCommand(near.host, lift)
+    }
   })
 }

@@ -50,7 +50,10 @@ export async function testPromises(t: TestContext, cluster: FastCluster): Promis
     assert.deepEqual(stranger.addresses, member.addresses)
     const before = await progressOf(streams)
     const seen = () => nft(first.host, 'list set inet observer ports')
-    await nft(first.host, 'flush set inet observer ports')
+    await until(
+      'the observer forgets',
+      async () => !(await seen()).includes(`${streams[0]?.request.port}`),
+    )
     for (const { request } of streams) await stranger.talker.open(near.talker, request)
     await until('the stranger sends', async () =>
       (await seen()).includes(`${streams[0]?.request.port}`),

@@ -84,6 +84,16 @@ test('a released address or a new MTU replaces it within a second', () => {
   assert.equal(fast.countWritesWithin(1_100), 1)
 })
 
+test("a change of the host's rules replaces it within a second, also right after the last time", () => {
+  const fast = startSettledHost()
+  fast.advance(5_000)
+  for (const withinMs of [300, 1_000]) {
+    fast.host.push({ type: 'host-rules-changed' })
+    assert.equal(fast.countWritesWithin(withinMs), 1)
+  }
+  assert.equal(fast.countWritesWithin(5_000), 0)
+})
+
 test('a storm of changes replaces it once a second, and never while a container is starting', () => {
   const fast = startSettledHost()
   const allocate = (id: string) =>

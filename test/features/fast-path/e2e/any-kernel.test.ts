@@ -50,3 +50,19 @@ test("status warns while the host's own rules contain the table", () =>
       await machine.powerOff()
     }
   }))
+
+test('up and set warn about saved rules when they switch the fast path on', () =>
+  withLab('fast-warning', async (lab) => {
+    const machine = await IsolatedMachine.bootOn(await lab.addHost())
+    try {
+      await machine.installStarling()
+      const warning = /^warning +with the fast path/m
+      assert.match(await machine.sh('starling up --fast-path --dry-run'), warning)
+      assert.doesNotMatch(await machine.sh('starling up'), warning)
+      assert.match(await machine.sh('starling set fastPath=true'), warning)
+      for (const other of ['masquerade=false', 'fastPath=false'])
+        assert.doesNotMatch(await machine.sh(`starling set ${other}`), warning)
+    } finally {
+      await machine.powerOff()
+    }
+  }))
