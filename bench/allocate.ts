@@ -81,6 +81,7 @@ export const allocate: Benchmark = async ({ quick, print, program }) => {
           rates(all[window].full),
           {
             against: { what: 'empty', samples: rates(all[window].empty) },
+            goal: { ratioMin: 0.5 },
           },
         ),
       ),

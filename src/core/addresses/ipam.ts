@@ -255,6 +255,11 @@ export class Ipam {
     return this.#leaseIndex.containers()
   }
 
+  /** Calls `listener` with each lease, and then with each new or changed one. Unlike `containers`, it copies no list. */
+  watchLeases(listener: (lease: Lease) => void): void {
+    this.#leaseIndex.watch(listener)
+  }
+
   get size(): number {
     return this.#leaseIndex.size
   }

@@ -33,6 +33,7 @@ export class LeaseIndex {
   readonly #nameKeyByAddress = new Map<string, string>()
   /** The subnets of all current leases. May also contain subnets whose leases have all been released. */
   readonly #subnets = new Set<string>()
+  readonly #listeners: ((lease: Lease) => void)[] = []
   #revision = 0
 
   get size(): number {
@@ -96,6 +97,11 @@ export class LeaseIndex {
     return this.#revision
   }
 
+  watch(listener: (lease: Lease) => void): void {
+    this.#listeners.push(listener)
+    for (const lease of this.#sortedByAddress) listener(lease)
+  }
+
   activate(lease: Lease): void {
     this.#revision += 1
     this.#subnets.add(lease.subnet.text)
@@ -111,6 +117,7 @@ export class LeaseIndex {
     const others = this.#byAttachment.get(key) ?? []
     this.#byAttachment.set(key, [...others, lease].sort(compareLeasesByAddress))
     this.rememberName(lease)
+    for (const listener of this.#listeners) listener(lease)
   }
 
   replace(before: Lease, after: Lease): void {

@@ -45,6 +45,7 @@ export interface Base {
   readonly ipam: ReadonlyPick<
     Ipam,
     | 'containers'
+    | 'watchLeases'
     | 'view'
     | 'isUnreadable'
     | 'isReserved'

@@ -109,7 +109,11 @@ export function pollPodmanStates({
     polling ??= runRepeatedly(clock, () => Promise.resolve().then(poll))
   }
   start()
-  const unsubscribe = effects.subscribe({ 'lease-granted': start })
+  const unsubscribe = effects.subscribe({
+    'lease-granted': ({ lease }) => {
+      if (needsStatePolling(lease)) start()
+    },
+  })
   return {
     async close() {
       unsubscribe()

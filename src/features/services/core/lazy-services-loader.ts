@@ -3,7 +3,6 @@
  * load its code.
  */
 
-import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type {
   Base,
   FeatureStateMachine,
@@ -14,7 +13,6 @@ import { findContainerListHeader } from '../../../core/lists/container-list-cach
 import { readLegacyContainerList, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
-import { diffByIdentity } from '../../../core/step/diff-by-identity.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
@@ -54,7 +52,6 @@ class LazyServicesLoader implements FeatureStateMachine {
   readonly #base: Base
   #loadedFeature: FeatureStateMachine | undefined
   #isNeeded = false
-  #checkedContainers: readonly ContainerLeases[] = []
 
   constructor(context: AgentContext, base: Base) {
     this.#context = context
@@ -84,7 +81,9 @@ class LazyServicesLoader implements FeatureStateMachine {
     // Load the feature if this node published services before it restarted. Only the loaded feature can update or
     // withdraw them.
     if (base.lists.openOwnList(servicesListDefinition).current.size > 0) this.#requestLoad()
-    this.flush()
+    base.ipam.watchLeases(({ workload }) => {
+      if (mayBeServiceBackend(workload)) this.#requestLoad()
+    })
   }
 
   get isPending(): boolean {
@@ -120,12 +119,7 @@ class LazyServicesLoader implements FeatureStateMachine {
   }
 
   flush(): void {
-    const { ipam } = this.#base
     this.#loadedFeature?.flush()
-    if (this.#isNeeded) return
-    const leases = diffByIdentity(this.#checkedContainers, ipam.containers).added.flat()
-    this.#checkedContainers = ipam.containers
-    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#requestLoad()
   }
 
   #requestLoad(): void {
