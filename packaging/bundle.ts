@@ -28,6 +28,31 @@ const requiredHttp: Plugin = {
   },
 }
 
+/** Stand-ins for the default exports of packages that the agent does not need for its first routes. */
+const lazyExports: ReadonlyMap<string, string> = new Map([
+  [
+    '@grpc/grpc-js',
+    "new Proxy({}, { get: (_, key) => key === 'status' ? require('@grpc/grpc-js/build/src/constants.js').Status : load()[key] })",
+  ],
+  ['protobufjs/light.js', 'new Proxy({}, { get: (_, key) => load()[key] })'],
+  ['pino-pretty', '(options) => load()(options)'],
+])
+
+/** Evaluates those packages on their first use, which saves a tenth of the start. */
+const lazyPackages: Plugin = {
+  name: 'lazy-packages',
+  setup: ({ onResolve, onLoad }) => {
+    const namespace = 'lazy'
+    onResolve({ filter: /grpc|protobufjs|pino/ }, ({ path, kind }) =>
+      kind === 'import-statement' && lazyExports.has(path) ? { path, namespace } : undefined,
+    )
+    onLoad({ filter: /./, namespace }, ({ path }) => ({
+      contents: `const load = () => require('${path}')\nexport default ${lazyExports.get(path)}`,
+      resolveDir: import.meta.dirname,
+    }))
+  },
+}
+
 /**
  * Builds the agent as a script instead of a module, because V8 can only save the functions compiled at run time for
  * scripts.
@@ -117,6 +142,7 @@ const script = {
   plugins: [
     requiredHttp,
     parsedProtos,
+    lazyPackages,
     ...[plainOrder, quietEnd].map(editing),
     leavingOut(/^[.]\/cli\//),
   ],

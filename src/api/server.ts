@@ -84,18 +84,26 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const createListener = (
     registrations: readonly ServiceRegistration[],
     calls: LongRunningCallRegistry,
-    credentials = insecureCredentials,
+    credentials?: grpc.ServerCredentials,
   ): Server => {
-    const server = createGrpcServer(registrations, files, calls)
-    const injector = server.createConnectionInjector(credentials)
+    let started: { server: grpc.Server; injector: grpc.ConnectionInjector } | undefined
+    // Load gRPC on the first connection, so that it does not delay the routes.
+    const start = () => {
+      const server = createGrpcServer(registrations, files, calls)
+      const security = credentials ?? grpc.ServerCredentials.createInsecure()
+      return { server, injector: server.createConnectionInjector(security) }
+    }
     // Use our own listener: grpc would create the socket with the wrong file mode and no connection limit.
-    const listening = createServer((connection) => injector.injectConnection(connection))
+    const listening = createServer((connection) => {
+      started ??= start()
+      started.injector.injectConnection(connection)
+    })
     listening.maxConnections = maxConnectionsPerListener
     const { close } = withGracefulClose(listening, clock)
     listeners.push({
       close() {
-        injector.drain(closeGraceMs)
-        return close().then(() => server.forceShutdown())
+        started?.injector.drain(closeGraceMs)
+        return close().then(() => started?.server.forceShutdown())
       },
     })
     return listening
@@ -136,8 +144,6 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
     },
   }
 }
-
-const insecureCredentials = grpc.ServerCredentials.createInsecure()
 
 export const readOnlySocketPath = (socket: string): string =>
   socket.replace(/(\.sock)?$/, '-read.sock')

@@ -49,6 +49,8 @@ export function expectPrintable(value: unknown, lengthMax: number, what: string)
  * True if there are no control, format, bidirectional, private, unassigned or invisible characters and no line breaks.
  */
 export const isPrintable = (value: string): boolean =>
+  // Test for ASCII first, so that a start need not compile the Unicode pattern.
+  /^[ -~]*$/.test(value) ||
   !/[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}\u2800]/u.test(value)
 
 /**

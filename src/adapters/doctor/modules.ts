@@ -1,7 +1,7 @@
 /** Determines from files which modules the kernel has or can load, without loading any. */
 
-import { globSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readdir, readFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
@@ -59,7 +59,9 @@ export interface KernelModuleFiles {
 
 export async function readKernelModules(): Promise<KernelModules> {
   const directory = `/lib/modules/${release()}`
-  const others = globSync('/lib/modules/*/modules.dep')
+  const others = (await readdir('/lib/modules').catch(() => [])).filter((name) =>
+    existsSync(`/lib/modules/${name}/modules.dep`),
+  )
   const files: KernelModuleFiles = {
     config: await readConfig(),
     loaded: await tryReadText('/proc/modules'),
@@ -88,9 +90,10 @@ export function moduleAvailabilityOf(
 ): ModuleAvailability {
   const { config, loaded = '', installed, builtIn } = files
   const value = config && (config.get(configOptionByModule[module]) ?? 'n')
+  if (value === 'y') return 'there'
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
-  if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
+  if (isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
   // A kernel with NF_TABLES_BRIDGE does not need `nft_meta_bridge`, so do not report that module as missing.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
@@ -101,12 +104,18 @@ export function moduleAvailabilityOf(
 }
 
 async function readConfig(): Promise<ReadonlyMap<string, string> | undefined> {
+  const options = [...Object.values(configOptionByModule), 'NF_TABLES_BRIDGE']
   for (const read of [
-    async () => (await promisify(gunzip)(await readFile('/proc/config.gz'))).toString('latin1'),
+    async () =>
+      (await promisify(gunzip)(await readFile('/proc/config.gz'), { chunkSize: 2 ** 19 })).toString(
+        'latin1',
+      ),
     async () => readFile(`/boot/config-${release()}`, 'latin1'),
   ]) {
     try {
-      const lines = (await read()).matchAll(/^CONFIG_([A-Z0-9_]+)=([ym])$/gm)
+      const lines = (await read()).matchAll(
+        new RegExp(`^CONFIG_(${options.join('|')})=([ym])$`, 'gm'),
+      )
       return new Map([...lines].map(([, option = '', value = '']) => [option, value]))
     } catch {
       // This copy of the kernel config is missing or unreadable, so try the next location.

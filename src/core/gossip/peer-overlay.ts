@@ -58,10 +58,11 @@ const closeUnneededDelayMs = 20_000
  * How long a joining node delays dialling its gossip neighbours, because handshakes are the most expensive part of a
  * join. During the delay, its sponsor (the peer that it joined through) relays records for it.
  * - `quietMs`: dialling starts once the sponsor has been quiet for this long.
- * - `waitMsMax`: the longest delay, which is shorter than the failure detection time.
+ * - `waitMsMax`: the longest delay for the nodes that this one watches. It is shorter than the failure detection time.
+ * - `meshWaitMsMax`: the longest delay for the rest of a full mesh, which also waits for all claims to be confirmed.
  * - `immediateDialsMax`: a node with at most this many neighbours dials them without delay.
  */
-const dialDelay = { quietMs: 1_000, waitMsMax: 3_000, immediateDialsMax: 4 }
+const dialDelay = { quietMs: 1_000, waitMsMax: 3_000, meshWaitMsMax: 8_000, immediateDialsMax: 4 }
 /**
  * A cluster of more than `meshMax` nodes builds a full mesh only once no node has joined for `quietMs`. A growing
  * cluster may soon be too large for a full mesh, so building the mesh early would waste connections.
@@ -180,15 +181,34 @@ export class PeerOverlay {
     const { now, isInSync } = this.#context
     const old = wanted.filter((id) => this.#selectedPeers.has(id) || this.#deps.peers.has(id))
     const since = this.#dialPostponedSince ?? now
-    const calmAt = (isInSync ? this.#lastSponsorMessageAt : now) + dialDelay.quietMs
-    const until = Math.min(calmAt, since + dialDelay.waitMsMax)
+    const { records, peers, liveness } = this.#deps
+    const isMesh = records.size <= fullMeshNodeLimit
+    const isBusy = !isInSync || (isMesh && this.#isAmidClaims)
+    const calmAt = (isBusy ? now : this.#lastSponsorMessageAt) + dialDelay.quietMs
+    const watchedAt = since + dialDelay.waitMsMax
+    const until = Math.min(calmAt, isMesh ? since + dialDelay.meshWaitMsMax : watchedAt)
     const waits =
       wanted.length > Math.max(old.length, dialDelay.immediateDialsMax) &&
-      this.#deps.peers.size > 0 &&
+      peers.size > 0 &&
       now < until
     this.#dialPostponedSince = waits ? since : undefined
-    if (waits) this.#timer.dueBy(until)
-    return waits ? old : wanted
+    if (!waits) return wanted
+    this.#timer.dueBy(until)
+    if (now >= watchedAt)
+      return wanted.filter((id) => old.includes(id) || liveness.needsHeartbeats(id))
+    this.#timer.dueBy(watchedAt)
+    return old
+  }
+
+  /** True if this node has just joined, and some claim is still tentative. A busy sponsor can be quiet for seconds. */
+  get #isAmidClaims(): boolean {
+    const { records } = this.#deps
+    const isTentative = (node: NodeId) =>
+      records.record(node)?.claims.some(({ state }) => state === 'tentative')
+    return (
+      this.#context.now < this.#lastSponsorMessageAt + dialDelay.meshWaitMsMax &&
+      records.members.some(isTentative)
+    )
   }
 
   /**

@@ -20,7 +20,7 @@ export const addressBitLength = (family: Family): number => (family === 4 ? 32 :
 /** Parses an address, or returns undefined. Zones, leading zeros and surrounding whitespace are rejected. */
 export function parseAddress(text: string): Address | undefined {
   if (text.length > 45) return undefined
-  return text.includes(':') ? parseV6(text) : parseV4(text)
+  return text.includes(':') ? (parseCanonicalV6(text) ?? parseV6(text)) : parseV4(text)
 }
 
 /** Parses an inclusive range, such as `10.0.0.5-10.0.0.9`. A single address counts as a range too. */
@@ -89,6 +89,19 @@ const privateV4Ranges: readonly (readonly [bigint, number])[] = [
 function parseV4(text: string): Address | undefined {
   const [isValid] = Validator.isValidIPv4String(text)
   return isValid ? address(4, BigInt(`0b${dottedDecimalNotationToBinaryString(text)}`)) : undefined
+}
+
+/**
+ * Parses canonical text, and checks it by formatting it again. This avoids ip-num's IPv6 patterns, which take 15 ms to
+ * compile.
+ */
+function parseCanonicalV6(text: string): Address | undefined {
+  const [head = '', tail = ''] = text
+    .split('::')
+    .map((part) => part.replace(/([^:]+):?/g, (_, group: string) => group.padStart(4, '0')))
+  const digits = head + tail.padStart(32 - head.length, '0')
+  const parsed = /^[0-9a-f]{32}$/.test(digits) ? address(6, BigInt(`0x${digits}`)) : undefined
+  return parsed?.text === text ? parsed : undefined
 }
 
 function parseV6(text: string): Address | undefined {

@@ -202,11 +202,10 @@ export interface CniInstallationState {
   readonly directory?: string
 }
 
-/** Inspects the installed networks and plugins. Rejects if a directory cannot be read. */
-export async function inspectCniInstallation({
-  binDir,
-  confDir,
-}: CniDirectories): Promise<CniInstallationState> {
+/** Inspects the installed networks. Rejects if the directory cannot be read. */
+export async function inspectNetworkFiles(
+  confDir: string,
+): Promise<Pick<CniInstallationState, 'files' | 'starlingFiles' | 'unreadableFiles'>> {
   const files = await listNetworkFiles(confDir)
   const starlingFiles: string[] = []
   const unreadableFiles: UnreadableFile[] = []
@@ -216,20 +215,22 @@ export async function inspectCniInstallation({
     if (why !== undefined) unreadableFiles.push({ path, why })
     else if (parseOwnNetworkName(decodeText(file)) !== undefined) starlingFiles.push(path)
   }
+  return { files, starlingFiles, unreadableFiles }
+}
+
+/** Inspects the installed networks and plugins. Rejects if a directory cannot be read. */
+export async function inspectCniInstallation({
+  binDir,
+  confDir,
+}: CniDirectories): Promise<CniInstallationState> {
+  const networks = await inspectNetworkFiles(confDir)
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
     const plugin = await compareWithBundledPlugin(join(directory, ipamPluginName))
-    return { files, starlingFiles, unreadableFiles, versions, plugin, directory }
+    return { ...networks, versions, plugin, directory }
   } catch (thrown) {
     if (!(thrown instanceof InstallationError)) throw thrown
-    return {
-      files,
-      starlingFiles,
-      unreadableFiles,
-      versions: [],
-      noVersionsReason: thrown.message,
-      plugin: 'unknown',
-    }
+    return { ...networks, versions: [], noVersionsReason: thrown.message, plugin: 'unknown' }
   }
 }
 

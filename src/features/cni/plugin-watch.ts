@@ -5,7 +5,12 @@ import type { CheckFinding } from '../../cli/doctor/check.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { repeatDoctorChecks } from '../../daemon/host-checks.ts'
 import { checkPlugins } from './cli/checks.ts'
-import { defaultConfDir, defaultPluginDirectories, inspectCniInstallation } from './installation.ts'
+import {
+  defaultConfDir,
+  defaultPluginDirectories,
+  inspectCniInstallation,
+  inspectNetworkFiles,
+} from './installation.ts'
 
 export function watchPlugins(
   context: Pick<DaemonContext, 'clock' | 'reportProblem'>,
@@ -18,12 +23,17 @@ export function watchPlugins(
       const changedAt = await modificationTimes([defaultConfDir, ...defaultPluginDirectories])
       if (changedAt === inspectedAt) return findings
       // Doctor does not call an unreadable directory a failure either.
-      const found = await inspectCniInstallation({ confDir: defaultConfDir }).catch(() => undefined)
-      findings = found?.starlingFiles.length ? [checkPlugins(found)] : []
+      findings = await checkPluginsInUse().catch(() => [])
       inspectedAt = changedAt
       return findings
     },
   })
+}
+
+async function checkPluginsInUse(): Promise<CheckFinding[]> {
+  const { starlingFiles } = await inspectNetworkFiles(defaultConfDir)
+  if (starlingFiles.length === 0) return []
+  return [checkPlugins(await inspectCniInstallation({ confDir: defaultConfDir }))]
 }
 
 async function modificationTimes(directories: readonly string[]): Promise<string> {

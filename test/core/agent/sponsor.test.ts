@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { fullMeshNodeLimit } from '../../../src/core/records/connected-peers.ts'
-import { parsePrefixOrThrow, testNode } from '../fixtures.ts'
+import { makeClaim, makeRecord, parsePrefixOrThrow, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** A full mesh whose sponsorships have ended. */
@@ -106,6 +106,21 @@ describe('a newcomer', () => {
     assert.equal(wanted(early).length, 6)
     table.advance(1_000)
     for (const host of [late, member]) assert.equal(wanted(host).length, 6)
+  })
+
+  it('dials only the nodes that it watches while a claim is tentative, but not for ever', () => {
+    const { cluster: table, seed, join } = cluster(8)
+    const slow = testNode(30)
+    const claims = [makeClaim('172.20.0.0/22', { state: 'tentative' })]
+    seed.receive(slow.signer(makeRecord(slow, { claims })))
+    const newcomer = join()
+    table.connect(newcomer, seed)
+    table.advance(2_500)
+    assert.deepEqual(wanted(newcomer), [seed.node.id])
+    table.advance(1_000)
+    assert.ok([2, 3].includes(wanted(newcomer).length))
+    table.advance(5_000)
+    assert.ok(wanted(newcomer).length >= 8)
   })
 
   it('dials at once in a small cluster', () => {
