@@ -24,28 +24,33 @@ import { toArrayWithoutBlocking } from './to-array.ts'
 
 export type LinkNamesByIndex = ReadonlyMap<number, string>
 
+interface StatusSnapshot extends AgentView {
+  /** How many refused routes are missing from `routes`. */
+  readonly refusedLeftOut?: number
+}
+
 /**
  * Takes a snapshot of the agent's live state for a status response.
  *
  * Most fields are copied immediately, so a caller that has just waited for convergence sees the converged state. Only
  * the long lists of routes and nodes are copied asynchronously, to avoid blocking the event loop.
  */
-export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
+export async function snapshotForStatus(view: AgentView): Promise<StatusSnapshot> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
   // Reading all claims is slow. The status needs them only to describe the leases in `view.kept`, which is usually
   // empty.
   const claims = view.kept.length > 0 ? view.claims : []
-  const lists = view.lazily?.() ?? view
+  const lists = view.lazily?.() ?? { ...view, refusedLeftOut: 0 }
   const [routes, nodes] = await Promise.all([
     toArrayWithoutBlocking(lists.routes),
     toArrayWithoutBlocking(lists.nodes),
   ])
-  return { ...(rest as AgentView), claims, routes, nodes }
+  return { ...(rest as AgentView), claims, routes, nodes, refusedLeftOut: lists.refusedLeftOut }
 }
 
 export function toStatusResponse(
-  view: AgentView,
+  view: StatusSnapshot,
   uptimeMs: number,
   links: LinkNamesByIndex,
   describe: LogNoteFormatter,
@@ -71,7 +76,7 @@ export function toStatusResponse(
     // Count this node separately: it is not in `nodes` until it has published its first record.
     nodes: nodes.filter((node) => !node.self).length + 1,
     peersConnected: nodes.filter((node) => node.connected && !node.self).length,
-    routes: routeCounts(routes),
+    routes: routeCounts(routes, view.refusedLeftOut),
     paths: pathCounts(nodes),
     digest: view.root,
     tombstones: view.tombstones,
@@ -282,7 +287,7 @@ function toProblemInfoList(
   })
 }
 
-function routeCounts(routes: readonly RouteView[]): api.RouteCountsInfo {
+function routeCounts(routes: readonly RouteView[], refusedLeftOut = 0): api.RouteCountsInfo {
   const count = (state: RouteState): number =>
     routes.filter((route) => route.state === state).length
   return {
@@ -291,7 +296,7 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsInfo {
     missing: count('missing'),
     alien: count('alien'),
     notOnLink: count('not-on-link'),
-    refused: count('refused'),
+    refused: count('refused') + refusedLeftOut,
     failed: count('failed'),
     shadowed: count('shadowed'),
     dead: count('dead'),

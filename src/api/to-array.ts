@@ -9,6 +9,14 @@ const itemsPerBatch = 128
 
 export async function toArrayWithoutBlocking<T>(items: Iterable<T>): Promise<T[]> {
   const all: T[] = []
-  for (const item of items) if (all.push(item) % itemsPerBatch === 0) await nextTurn()
+  let workUntil = 0
+  for (const item of items) {
+    if (all.push(item) % itemsPerBatch !== 0 || performance.now() < workUntil) continue
+    const pausedAt = performance.now()
+    await nextTurn()
+    // Work for as long as the others have, or a busy agent would answer only after dozens of its long turns.
+    const resumedAt = performance.now()
+    workUntil = resumedAt + (resumedAt - pausedAt)
+  }
   return all
 }

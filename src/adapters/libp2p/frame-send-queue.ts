@@ -28,6 +28,10 @@ export class FrameSendQueue {
     this.#onBroken = onBroken
   }
 
+  get hasStream(): boolean {
+    return this.#write !== undefined
+  }
+
   /** Attaches the stream and starts sending the queued frames. */
   attachStream(stream: Stream): void {
     const frames = lpStream(stream)

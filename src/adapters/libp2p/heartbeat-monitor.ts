@@ -81,6 +81,7 @@ export class HeartbeatMonitor {
   #watched: ReadonlySet<NodeId> = new Set()
   #alarmUntil: Millis = 0
   #alarmPausedUntil: Millis = 0
+  #outageUntil: Millis = 0
   #wakeAt: Millis = Number.POSITIVE_INFINITY
   #cancelTimer: (() => void) | undefined
   #gossipCheckAt: Millis = 0
@@ -113,14 +114,31 @@ export class HeartbeatMonitor {
   /** Counts any frame as a sign of life. Returns true if the frame was a heartbeat, which needs no further handling. */
   handleFrame({ peer }: PeerLink, connection: PeerConnection, frame: Uint8Array): boolean {
     const { clock, traffic, deliver } = this.#deps
-    if (connection.isOverdue) this.#handlePeerRecovered(peer)
+    const { isOverdue } = connection
     this.#markAlive(connection, clock.now())
+    if (isOverdue) this.#handlePeerRecovered(peer)
+    this.endGraceIfOpen(connection)
     const beat = decodeHeartbeat(frame)
     if (!beat) return false
     addToMessageCounts(traffic.sync.received.beat, frame.length)
     if (beat.isPing) this.#sendHeartbeat(connection, 'pong')
     deliver({ type: 'digest-received', peer, root: beat.digest })
     return true
+  }
+
+  /** Ends the grace period of a new connection as soon as pings can pass both ways. */
+  endGraceIfOpen(connection: PeerConnection): void {
+    const now = this.#deps.clock.now()
+    if (connection.receivedAt <= now || !connection.hasReceived || !connection.outbox.hasStream)
+      return
+    connection.receivedAt = now
+    this.schedule()
+  }
+
+  /** Called when a peer's host has proved silent. The outage is real, so peers that recover soon must not pause the alarm. */
+  confirmAlarm(): void {
+    this.#outageUntil = this.#deps.clock.now() + disconnectMs
+    this.#alarmPausedUntil = 0
   }
 
   /**
@@ -210,8 +228,11 @@ export class HeartbeatMonitor {
 
   #handlePeerRecovered(peer: NodeId): void {
     const { clock, watchMs, onPeerRecovered } = this.#deps
-    this.#alarmPausedUntil = clock.now() + watchMs * intervalFactors.alarmPause
+    if (clock.now() >= this.#outageUntil)
+      this.#alarmPausedUntil = clock.now() + watchMs * intervalFactors.alarmPause
     onPeerRecovered(peer)
+    // The timer may be set for the rare pings of an overdue peer.
+    this.schedule()
   }
 
   #raiseAlarm(now: Millis): void {

@@ -21,6 +21,12 @@ const keepAliveMs = 1_000
  */
 const uncheckedTimeoutMs = 3 * dialBackoff.maxMs
 
+/**
+ * A host that dies during a handshake seems hung too, but accepts no sentinel. Waiting longer for one would delay the
+ * verdict. This allows for one lost SYN.
+ */
+const connectTimeoutMs = 1_200
+
 export interface HungPeerMonitorDeps {
   readonly clock: Clock
   /** Returns the current handshake timeout. */
@@ -53,7 +59,13 @@ export class HungPeerMonitor {
     const sentinel: Sentinel = { socket }
     this.#sentinels.set(key, sentinel)
     socket.on('connect', () => socket.setKeepAlive(true, keepAliveMs).end())
+    const { clock } = this.#deps
+    // Read the sockets first, because a busy process may have the answer waiting.
+    const cancelTimeout = clock.schedule(clock.now() + connectTimeoutMs, () =>
+      setImmediate(() => socket.connecting && socket.destroy()),
+    )
     socket.on('close', () => {
+      cancelTimeout()
       sentinel.cancelClose?.()
       this.#sentinels.delete(key)
     })
@@ -77,7 +89,6 @@ export class HungPeerMonitor {
       const cancel = clock.schedule(clock.now() + handshakeTimeoutMs(), () => {
         socket.off('close', closed)
         resolve(!socket.connecting)
-        if (socket.connecting) socket.destroy()
       })
       const closed = () => {
         cancel()

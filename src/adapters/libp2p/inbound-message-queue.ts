@@ -3,7 +3,7 @@
  * served in between.
  */
 
-import type { NodeId } from '../../core/records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/vocabulary/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -24,6 +24,8 @@ export const entriesPerEventLoopTurn = 4
  * ms, for example. This lets a busy host catch up.
  */
 const pauseMsPerEntry = 2
+/** Working off this many bytes takes a noticeable time. */
+const backlogBytes = 256 * 2 ** 10
 /**
  * If the queue grows beyond this many bytes, messages are processed without yielding to the event loop. This applies
  * backpressure to the senders.
@@ -34,11 +36,20 @@ const overheadBytes = 512
 
 /** Estimates the cost of processing and answering a message. Validating one signed record costs 1. */
 export function estimateMessageCost(message: SyncMessage): number {
-  if (message.type === 'delta') return message.carried.length
+  if (message.type === 'delta') return message.carried.length + costOfAnnouncements(message)
   if (message.type === 'health') return message.reports.length / 2
   if (message.type === 'pages' || message.type === 'want-pages') return entriesPerEventLoopTurn
   if (message.type === 'summary') return message.stamps.length / 64
   return message.type === 'buckets' ? entriesPerEventLoopTurn : 0
+}
+
+/** Choosing the routes to four announced prefixes takes about as long as validating an entry. */
+export function costOfAnnouncements(message: SyncMessage): number {
+  if (message.type !== 'delta') return 0
+  const counts = message.carried.map(
+    ({ entry }) => recordUnlessTombstone(entry)?.extras.length ?? 0,
+  )
+  return counts.reduce((sum, count) => sum + Math.floor(count / 4), 0)
 }
 
 export class InboundMessageQueue {
@@ -58,6 +69,17 @@ export class InboundMessageQueue {
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock
+  }
+
+  get hasBacklog(): boolean {
+    return this.#bytes > backlogBytes
+  }
+
+  /** True if the queue is half full, and the peer's own messages are a cause. */
+  isFloodedBy(peer: NodeId): boolean {
+    if (this.#bytes <= queuedBytesMax / 2) return false
+    const own = this.#queue.filter((each) => each.peer === peer)
+    return own.reduce((sum, { queuedBytes }) => sum + queuedBytes, 0) > backlogBytes
   }
 
   /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */

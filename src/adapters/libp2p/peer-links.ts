@@ -6,6 +6,7 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import type { NodeId } from '../../core/records/record.ts'
 import type { DesiredPeerConnection } from '../../core/vocabulary/effect.ts'
+import { syncLimits } from '../../core/vocabulary/sync-message.ts'
 import { addToMessageCounts, type SyncMessageKind } from '../../ports/traffic.ts'
 import { handshakeTimeoutRangeMs } from './adaptive-handshake-timeout.ts'
 import { FrameSendQueue } from './frame-send-queue.ts'
@@ -25,7 +26,7 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
 }
 
 /**
- * A new connection is not checked for missed heartbeats for this long, so that the peer has time to open its streams.
+ * A new connection is not checked for missed heartbeats for up to this long, so that the peer has time to open its streams.
  */
 const heartbeatGraceMs = 5_000
 
@@ -77,6 +78,11 @@ export class PeerLinks {
     link.connections.delete(fresh.connection)
     if (link.replyConnection === fresh) link.replyConnection = undefined
     abort(fresh.connection, 'the peer answers on the old connection')
+  }
+
+  /** Called when the host of a connected peer has not answered a probe. */
+  handleSilentHost(): void {
+    this.#heartbeats.confirmAlarm()
   }
 
   has(peer: NodeId): boolean {
@@ -157,6 +163,8 @@ export class PeerLinks {
   }
 
   send(peer: NodeId, kind: SyncMessageKind, frame: Uint8Array): void {
+    // A new comparison would ask for entries that are already waiting in the inbox.
+    if (kind === 'probe' && this.#deps.inbox.hasBacklog) return
     const link = this.#links.get(peer)
     const [oldest] = link?.connections.values() ?? []
     const { outbox } = link?.replyConnection ?? oldest ?? {}
@@ -190,6 +198,8 @@ export class PeerLinks {
     if (!link || !lane || !this.confirmMember(peer)) return
     lane.hasReceived = true
     if (this.#heartbeats.handleFrame(link, lane, frame)) return
+    // Several peers may send the same thousands of entries. The next comparison brings those that are still missing.
+    if (frame.length > syncLimits.targetBytes / 2 && this.#deps.inbox.isFloodedBy(peer)) return
     const source = {
       link,
       connection: lane,
@@ -206,6 +216,7 @@ export class PeerLinks {
       })
       if (this.#links.get(link.peer)?.connections.get(connection.connection) !== connection) return
       connection.outbox.attachStream(stream)
+      this.#heartbeats.endGraceIfOpen(connection)
       this.confirmMember(link.peer)
     } catch (thrown) {
       const foreign = thrown instanceof Error && thrown.name === 'UnsupportedProtocolError'

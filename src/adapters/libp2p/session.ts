@@ -266,6 +266,7 @@ export async function openTransportSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
+        if (hadLink && answer.type === 'silent') links.handleSilentHost()
         // Disconnect if the probe shows that the peer is gone, rather than just hung or slow. Keep a connection that
         // was opened during the probe, because it may use an address that we did not probe.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)

@@ -6,6 +6,7 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeSyncMessage, splitDeltaMessage } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified-entry-cache.ts'
 import {
+  costOfAnnouncements,
   entriesPerEventLoopTurn,
   estimateMessageCost,
   type MessageProcessingSteps,
@@ -65,6 +66,6 @@ export function* decodeAndDeliverSyncFrame(
     if (message.type === 'papers' && !rateLimiter.mayCheckCredentials(message.credentials.length))
       return
     deliver({ type: 'sync-received', peer, message })
-    if (shouldYield) yield estimateMessageCost(message)
+    yield shouldYield ? estimateMessageCost(message) : costOfAnnouncements(message)
   }
 }

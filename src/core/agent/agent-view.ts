@@ -25,6 +25,7 @@ export function createAgentView(
   const { cluster, publisher, joiner, dataplane, keptAddresses, admission, ipam } = deps
   const { records } = cluster
   const { own } = publisher
+  const { rib, states } = dataplane.router
   return {
     self: config.self,
     name: config.name,
@@ -67,13 +68,14 @@ export function createAgentView(
       return buildClaimViews(context, cluster)
     },
     get routes() {
-      return [...dataplane.router.states.views()]
+      return [...states.views()]
     },
     get nodes() {
       return [...buildNodeViews(context, deps)]
     },
     lazily: () => ({
-      routes: dataplane.router.states.views(),
+      routes: states.views(rib.exceptRefusedAnnouncements()),
+      refusedLeftOut: rib.refusedAnnouncementCount,
       nodes: buildNodeViews(context, deps),
     }),
     get problems() {

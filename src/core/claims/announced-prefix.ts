@@ -14,10 +14,10 @@ import type { ResolvedClaim } from './prefix-ownership.ts'
  */
 export interface PrefixOwnerLookup {
   holder(prefix: Prefix): ResolvedClaim | undefined
-  /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
+  /** Returns the announced prefixes that strictly contain `prefix`, with their announcers in ascending order. */
   enclosingAnnouncements(
     prefix: Prefix,
-  ): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
+  ): Iterable<{ readonly prefix: Prefix; readonly nodes: readonly NodeId[] }>
 }
 
 export type ReasonToRejectAnnouncedPrefix =
@@ -50,7 +50,7 @@ export function validateAnnouncedPrefix(
     // Ignore a broader prefix that is not on this node's `accept` list. Otherwise an announcement that this node
     // rejects could block valid announcements inside it.
     if (!isPrefixOnAcceptList(prefix, accept)) continue
-    const [first] = [...nodes].sort()
+    const [first] = nodes
     if (first !== undefined && first < announcer) {
       return { why: 'inside-extra', of: prefix, node: first }
     }

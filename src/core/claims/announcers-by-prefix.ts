@@ -1,47 +1,86 @@
 /** Indexes the nodes that announce each extra prefix. */
 
-import type { Prefix } from '../ip/prefix.ts'
+import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
+import { sortedIndexOf } from '../records/sorted-node-ids.ts'
 
 export interface AnnouncedPrefix {
   readonly prefix: Prefix
-  readonly nodes: Set<NodeId>
+  /** In ascending order. */
+  readonly nodes: NodeId[]
 }
 
 export class AnnouncersByPrefix {
   readonly #announced = new PrefixTrie<AnnouncedPrefix>()
+  /** The prefixes whose lowest announcer has changed. Only that one can override the prefixes inside. */
+  #changedEnclosers: PrefixTrie<Prefix> | undefined
+  #walk: Iterator<Prefix> | undefined
 
-  announcersOf(prefix: Prefix): ReadonlySet<NodeId> {
-    return this.#announced.get(prefix)?.nodes ?? noNodes
+  get hasInnerPrefixesToReview(): boolean {
+    return this.#walk !== undefined || this.#changedEnclosers !== undefined
   }
 
-  enclosingAnnouncements(prefix: Prefix): AnnouncedPrefix[] {
-    return [...this.#announced.valuesContaining(prefix)].filter(
-      (each) => each.prefix.text !== prefix.text,
-    )
+  announcersOf(prefix: Prefix): readonly NodeId[] {
+    return this.#announced.get(prefix)?.nodes ?? []
+  }
+
+  *enclosingAnnouncements(prefix: Prefix): Generator<AnnouncedPrefix> {
+    for (const each of this.#announced.valuesContaining(prefix))
+      if (each.prefix.length < prefix.length) yield each
   }
 
   overlapping(prefix: Prefix): Prefix[] {
     return [...this.#announced.overlapping(prefix)].map((each) => each.prefix)
   }
 
-  update(
-    origin: NodeId,
-    change: { before: readonly Prefix[]; after: readonly Prefix[] },
-  ): readonly Prefix[] {
+  update(origin: NodeId, change: { before: readonly Prefix[]; after: readonly Prefix[] }): void {
     for (const prefix of change.before) {
-      const nodes = this.#announced.get(prefix)?.nodes
-      nodes?.delete(origin)
-      if (nodes?.size === 0) this.#announced.delete(prefix)
+      const nodes = this.#announced.get(prefix)?.nodes ?? []
+      const place = sortedIndexOf(origin, nodes)
+      if (nodes[place] === origin) nodes.splice(place, 1)
+      if (nodes.length === 0) this.#announced.delete(prefix)
+      if (place === 0) this.#markChanged(prefix)
     }
     for (const prefix of change.after) {
-      const announced = this.#announced.get(prefix) ?? { prefix, nodes: new Set() }
-      announced.nodes.add(origin)
-      this.#announced.set(prefix, announced)
+      const nodes = this.#announced.get(prefix)?.nodes
+      const place = sortedIndexOf(origin, nodes ?? [])
+      if (!nodes) this.#announced.set(prefix, { prefix, nodes: [origin] })
+      else if (nodes[place] !== origin) nodes.splice(place, 0, origin)
+      if (place === 0) this.#markChanged(prefix)
     }
-    return [...change.before, ...change.after]
+  }
+
+  /**
+   * Returns some of the prefixes that lie inside a changed one. One record can concern all prefixes of the cluster, so
+   * they come in batches. Changes during a walk are handled by the next walk.
+   */
+  takeInnerPrefixesToReview(countMax: number): Prefix[] {
+    const batch: Prefix[] = []
+    while (batch.length < countMax && this.hasInnerPrefixesToReview) {
+      this.#walk ??= this.#walkChangedEnclosers()
+      const next = this.#walk.next()
+      if (next.done) this.#walk = undefined
+      else batch.push(next.value)
+    }
+    return batch
+  }
+
+  #markChanged(prefix: Prefix): void {
+    const isCovered = this.#changedEnclosers?.valuesContaining(prefix).next().done === false
+    if (isCovered || this.#prefixesInside(prefix).next().done) return
+    this.#changedEnclosers ??= new PrefixTrie()
+    this.#changedEnclosers.set(prefix, prefix)
+  }
+
+  *#walkChangedEnclosers(): Generator<Prefix> {
+    const enclosers = outermostPrefixes([...(this.#changedEnclosers?.values() ?? [])])
+    this.#changedEnclosers = undefined
+    for (const encloser of enclosers) yield* this.#prefixesInside(encloser)
+  }
+
+  *#prefixesInside(encloser: Prefix): Generator<Prefix> {
+    for (const { prefix } of this.#announced.valuesWithin(encloser))
+      if (prefix.length > encloser.length) yield prefix
   }
 }
-
-const noNodes: ReadonlySet<NodeId> = new Set()

@@ -24,6 +24,7 @@ import {
 } from '../records/record.ts'
 import type { EntrySender, RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
+import { kernelRequestBatchSize } from '../step/batched-work-queue.ts'
 import type { Timer } from '../step/timer.ts'
 import { AddressOwnerIndex } from './address-owner-index.ts'
 import type { PrefixOwnerLookup } from './announced-prefix.ts'
@@ -40,8 +41,8 @@ export interface PrefixRoutingInfo {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
   readonly winner: ResolvedClaim | undefined
-  /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet. */
-  readonly announcers: Iterable<NodeId>
+  /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet, in ascending order. */
+  readonly announcers: readonly NodeId[]
   /**
    * If `prefix` is the address of a container that remains in its node's former subnet, returns the node to route that
    * address to.
@@ -65,6 +66,7 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers
   readonly #contestTimer: Timer
+  readonly #innerReviewTimer: Timer
   /** Prefixes that may belong to a different node than at the last call of `flush`. */
   readonly #prefixesToReview = new Map<string, Prefix>()
   /** For each of `#prefixesToReview` that a peer's entry has affected, that peer. */
@@ -108,6 +110,14 @@ export class ClusterState implements PrefixOwnerLookup {
     this.#contestTimer = context.createTimer('contest', () =>
       this.reevaluateHolders(this.holderTracker.contestedPrefixes),
     )
+    this.#innerReviewTimer = context.createTimer('inner-prefixes', () =>
+      context.wake('cluster', 'host'),
+    )
+  }
+
+  /** False while a change has yet to reach the routes of some announced prefixes. */
+  get isSettled(): boolean {
+    return !this.#announcers.hasInnerPrefixesToReview
   }
 
   /**
@@ -145,7 +155,8 @@ export class ClusterState implements PrefixOwnerLookup {
     }
     if (hasNameOrUnderlayChanged || !areSamePrefixes(oldRecord.extras, newRecord.extras)) {
       const extras = { before: oldRecord?.extras ?? [], after: newRecord?.extras ?? [] }
-      this.scheduleRouteReview(this.#announcers.update(node, extras))
+      this.#announcers.update(node, extras)
+      this.scheduleRouteReview([...extras.before, ...extras.after])
     }
     if (hasKeptOrAwardedAddresses(before) || hasKeptOrAwardedAddresses(after)) {
       this.scheduleRouteReview(
@@ -209,11 +220,11 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
-  enclosingAnnouncements(prefix: Prefix): AnnouncedPrefix[] {
+  enclosingAnnouncements(prefix: Prefix): Iterable<AnnouncedPrefix> {
     return this.#announcers.enclosingAnnouncements(prefix)
   }
 
-  /** Schedules re-evaluation of the routes to these prefixes and to any prefixes inside them. */
+  /** Schedules re-evaluation of the routes to these prefixes and to any kept addresses inside them. */
   scheduleRouteReview(prefixes: Iterable<Prefix>): void {
     for (const prefix of prefixes) this.#prefixesToReroute.set(prefix.text, prefix)
     if (this.#prefixesToReroute.size > 0) this.#context.wake('cluster')
@@ -243,18 +254,17 @@ export class ClusterState implements PrefixOwnerLookup {
   flush(): { readonly prefixes: readonly Prefix[]; readonly haveVotesChanged: boolean } {
     const { now } = this.#context
     const evaluated = [...this.#prefixesToReview.values()]
-    const touched = [...evaluated, ...this.#prefixesToReroute.values()]
+    const prefixes = this.#withInnerPrefixes(evaluated)
     this.#prefixesToReview.clear()
     this.#prefixesToReroute.clear()
-    if (evaluated.length === 0)
-      return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged: false }
+    if (evaluated.length === 0) return { prefixes, haveVotesChanged: false }
     const { haveVotesChanged, newlyContested, noLongerContested } =
       this.holderTracker.updateHoldersAndVotes(evaluated, now)
     for (const contest of newlyContested) this.#reportContested(contest)
     this.#sendersByPrefix.clear()
     for (const { text } of noLongerContested) this.#context.reportProblems(`contested/${text}`)
     this.#contestTimer.dueAt(this.holderTracker.nextDeadline(now))
-    return { prefixes: this.#withInnerPrefixes(touched), haveVotesChanged }
+    return { prefixes, haveVotesChanged }
   }
 
   #queueForReview(prefixes: ReadonlyMap<string, Prefix>, sender: EntrySender | undefined): void {
@@ -266,19 +276,26 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Adds all routed prefixes that are nested inside the given prefixes. A nested prefix's route depends on who owns
-   * the enclosing subnet.
+   * Returns the `claimed` prefixes and those to reroute, with the routed prefixes that are nested inside them. A nested
+   * prefix's route depends on who owns the enclosing one.
    */
-  #withInnerPrefixes(touched: readonly Prefix[]): Prefix[] {
-    const all = new Map(touched.map((prefix) => [prefix.text, prefix]))
-    for (const prefix of touched) {
-      for (const inner of this.#announcers.overlapping(prefix)) all.set(inner.text, inner)
-      for (const { address } of this.keptAddressOwners.keptAddressesIn(prefix)) {
-        const inner = singleAddressPrefix(address)
-        all.set(inner.text, inner)
-      }
-    }
-    return [...all.values()]
+  #withInnerPrefixes(claimed: readonly Prefix[]): Prefix[] {
+    const touched = [...claimed, ...this.#prefixesToReroute.values()]
+    const announced = claimed.flatMap((prefix) => this.#announcers.overlapping(prefix))
+    const kept = touched.flatMap((prefix) =>
+      [...this.keptAddressOwners.keptAddressesIn(prefix)].map(({ address }) =>
+        singleAddressPrefix(address),
+      ),
+    )
+    const all = [...touched, ...announced, ...kept, ...this.#takeInnerBatch()]
+    return [...new Map(all.map((prefix) => [prefix.text, prefix])).values()]
+  }
+
+  #takeInnerBatch(): Prefix[] {
+    if (this.#innerReviewTimer.isSet) return []
+    const batch = this.#announcers.takeInnerPrefixesToReview(kernelRequestBatchSize)
+    if (!this.isSettled) this.#innerReviewTimer.dueIn(1)
+    return batch
   }
 
   #reportContested({ prefix, holder, rival }: ContestedClaim): void {

@@ -93,7 +93,7 @@ export const routeEventDefinitions = {
   }),
   'route-refused': defineProblem<RefusedRoute>({
     meaning:
-      'The prefix is not in `acceptPrefixes`, or would take addresses that this host has. Other hosts may accept it.',
+      'The prefix is not in `acceptPrefixes`, or would take addresses that this host has. Other hosts may accept it. At most 256 announced prefixes are reported.',
     examples: [
       {
         prefix: '203.0.113.0/24',

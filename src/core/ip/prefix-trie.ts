@@ -84,10 +84,14 @@ export class PrefixTrie<V> {
   }
 }
 
-function* valuesOf<V>(node: TrieNode<V>): Generator<V> {
-  if (node.value !== undefined) yield node.value
-  if (node.zero) yield* valuesOf(node.zero)
-  if (node.one) yield* valuesOf(node.one)
+/** The trie may change between two values. Every value that stays in it is still yielded. */
+function* valuesOf<V>(root: TrieNode<V>): Generator<V> {
+  const pending = [root]
+  for (let node = pending.pop(); node; node = pending.pop()) {
+    if (node.one) pending.push(node.one)
+    if (node.zero) pending.push(node.zero)
+    if (node.value !== undefined) yield node.value
+  }
 }
 
 function insert<V>(node: TrieNode<V> | undefined, key: Prefix, value: V): TrieNode<V> {

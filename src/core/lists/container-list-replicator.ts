@@ -80,6 +80,8 @@ const fetchTimeoutMs = 5_000
  */
 const legacyFallbackDelayMs = 1_000
 const reportMissingAfterMs = 30_000
+/** Each flush looks at all missing lists. While many are missing, new records therefore share a flush. */
+const burst = { listsMin: 256, delayMs: 100 }
 
 export class ContainerListReplicator {
   readonly #context: AgentContext
@@ -250,7 +252,8 @@ export class ContainerListReplicator {
     this.#replicas.syncWithRecord(node, this.#context.isInSync ? sender?.peer : undefined)
     const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
-    this.#context.wake('lists')
+    if (this.#isInBurst) this.#timer.dueIn(burst.delayMs)
+    else this.#context.wake('lists')
   }
 
   handlePeerConnected(): void {
@@ -303,6 +306,10 @@ export class ContainerListReplicator {
       nodes: [...new Set(all.map(({ node }) => records.nameOf(node)))].sort(),
       why,
     }))
+  }
+
+  get #isInBurst(): boolean {
+    return this.#replicas.unfetchedLists.size > burst.listsMin
   }
 
   get #hasBacklog(): boolean {
@@ -375,10 +382,11 @@ export class ContainerListReplicator {
   #fallBackToLegacyCopies(): void {
     if (this.#replicas.unfetchedLists.size === 0) return
     const waitMs = this.#exchange.sourcePeers.length > 0 ? legacyFallbackDelayMs : 0
+    const earliestAt = this.#context.now + (this.#isInBurst ? burst.delayMs : 0)
     for (const missing of this.#replicas.unfetchedLists) {
       const dueAt = Math.max(missing.since, this.#fetchStartedAt ?? 0) + waitMs
       if (dueAt <= this.#context.now) this.#replicas.useLegacyText(missing)
-      else this.#timer.dueBy(dueAt)
+      else this.#timer.dueBy(Math.max(dueAt, earliestAt))
     }
   }
 

@@ -211,8 +211,11 @@ export class LivenessTracker {
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const hasNoReports = observed.length + publishedBefore.length === 0
     if (hasNoReports && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
-    if (isRestarted && this.#outages.has(node))
+    if (isRestarted && this.#outages.has(node)) {
       this.#failureDetector.recordRefutation(this.#context.now)
+      const record = recordUnlessTombstone(after)
+      if (record) this.#staleReports.handleReturnOf(record)
+    }
     this.#staleReports.handleRecordChange(change)
     this.#evaluateAll(this.#failureReports.update(node, observed))
     if (isMoved) {

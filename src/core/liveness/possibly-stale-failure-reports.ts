@@ -3,7 +3,7 @@
  * host that has already recovered. So we keep routing to that host until we have tried to reach it ourselves.
  */
 
-import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
+import { type NodeId, type NodeRecord, recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
@@ -43,6 +43,16 @@ export class PossiblyStaleFailureReports {
     this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
   }
 
+  /** Called when a lost node returns. Its reports may only mean that it was on the other side of a split. */
+  handleReturnOf({ observed, version }: NodeRecord): void {
+    for (const { node, incarnation, observer, state } of observed) {
+      if (state !== 'host-down' || observer !== version.incarnation) continue
+      this.#nodesKnownAtReconnect.add(node)
+      this.#distrust(node, incarnation)
+      this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
+    }
+  }
+
   has(node: NodeId, incarnation: number): boolean {
     return this.#reportedIncarnations.get(node) === incarnation
   }
@@ -59,10 +69,13 @@ export class PossiblyStaleFailureReports {
     // Distrust the record's `host-down` reports, unless the record is known to be recent: it arrived by gossip, and is
     // exactly one version after our copy.
     if (!record || (sender?.channel === 'gossip' && isDeepEqual(record.version, next))) return
-    for (const { node, incarnation, state } of record.observed) {
-      const isNewest = incarnation >= (this.#reportedIncarnations.get(node) ?? 0)
-      if (state === 'host-down' && isNewest && this.#nodesKnownAtReconnect.has(node))
-        this.#reportedIncarnations.set(node, incarnation)
-    }
+    for (const { node, incarnation, state } of record.observed)
+      if (state === 'host-down' && this.#nodesKnownAtReconnect.has(node))
+        this.#distrust(node, incarnation)
+  }
+
+  #distrust(node: NodeId, incarnation: number): void {
+    if (incarnation >= (this.#reportedIncarnations.get(node) ?? 0))
+      this.#reportedIncarnations.set(node, incarnation)
   }
 }

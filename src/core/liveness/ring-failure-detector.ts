@@ -403,9 +403,11 @@ export class RingFailureDetector {
     // Treat a node that has missed a heartbeat as failed, so that probing of the next nodes on the ring starts at
     // once. Otherwise, if a whole rack failed, its nodes would be detected slowly, one after another.
     if (this.#deps.hasMissedHeartbeat(node)) return false
-    const failureState = this.#targets.get(node)?.failureKind
+    // Keep treating it as failed after its connection closes. Otherwise the probes beyond it would start over.
+    const target = this.#targets.get(node)
     return (
-      failureState === undefined &&
+      !target?.wasSilent &&
+      target?.failureKind === undefined &&
       !this.#ownFailureReports.has(node) &&
       this.#deps.countOtherReporters(node) < matchingProbesMin
     )

@@ -132,10 +132,18 @@ function updatePlaintextCandidates(path: PathToPeer, facts: PathCandidateContext
   const tunnels = typeof found === 'string' ? [] : found
   path.noTunnelReason = typeof found === 'string' ? found : undefined
   const rank = path.betterCandidates.length
+  // While the uplink is down, every host seems to be behind a router. The tunnel that follows from that has never
+  // worked, so there is no reason to stay on it.
+  const isBackOnLink =
+    direct.length > 0 &&
+    current?.kind === 'vxlan' &&
+    path.state !== 'works' &&
+    path.candidates.every(({ kind }) => kind !== 'direct')
   path.candidates = prefersDirect || path.noTunnelReason ? [...direct, ...tunnels] : tunnels
   // Stay on the current candidate path if it still exists, because any other candidate must pass a probe before it
   // gets traffic. After a restart `current` is unset, so look for the candidate that matches the installed route.
-  const kept = (mayStayOnFallback(path, config) ? [...direct, ...tunnels] : []).find((one) =>
+  const mayStay = mayStayOnFallback(path, config) && !(prefersDirect && isBackOnLink)
+  const kept = (mayStay ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : matchesRouteTarget(one, installedTarget),
   )
   path.selectCandidate(kept ?? path.candidates[0])

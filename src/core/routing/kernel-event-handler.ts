@@ -21,7 +21,7 @@ import {
 } from './classify-kernel-change.ts'
 import type { KernelCacheInvalidator, KernelCacheName } from './kernel-cache-invalidator.ts'
 import type { RouteDrift } from './route-change-planner.ts'
-import { needsFrequentRecomputation } from './route-selection.ts'
+import { dependsOnHost, needsFrequentRecomputation } from './route-selection.ts'
 import type { Router } from './router.ts'
 
 export class KernelEventHandler {
@@ -87,7 +87,10 @@ export class KernelEventHandler {
     else if (this.#haveInterfacesChanged || haveAliensChanged) this.#reselectAll()
     else
       this.#router.reselectSoon(
-        rib.prefixes((selected) => needsFrequentRecomputation(selected, paths.ownUnderlay)),
+        rib.prefixes(
+          (selected) =>
+            dependsOnHost(selected) && needsFrequentRecomputation(selected, paths.ownUnderlay),
+        ),
       )
     kernel.failBlockedWrites((key) => wanted.isWanted(key))
   }
@@ -218,6 +221,6 @@ export class KernelEventHandler {
   #reselectAll(): void {
     this.#haveInterfacesChanged = false
     this.#router.markUnannouncedDirty()
-    this.#router.reselectSoon(this.#router.rib.prefixes())
+    this.#router.reselectSoon(this.#router.rib.prefixes(dependsOnHost))
   }
 }

@@ -9,7 +9,12 @@ import { type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
 import type { LogNote } from '../vocabulary/note.ts'
-import { type RoutePolicy, type SelectedRoute, selectRoute } from './route-selection.ts'
+import {
+  isRefusedAnnouncement,
+  type RoutePolicy,
+  type SelectedRoute,
+  selectRoute,
+} from './route-selection.ts'
 
 /** The parts of the route policy that depend on this host. */
 export type RibDeps = Pick<
@@ -31,6 +36,8 @@ export class Rib {
    */
   readonly #routeLimit: number
   readonly #selected = new Map<string, SelectedRoute>()
+  /** Kept apart from `#selected`, so that routine work does not grow with them. */
+  readonly #refusedAnnouncements = new Map<string, SelectedRoute>()
   readonly #routeCounts = { extra: 0, kept: 0 }
   /** The routes that were refused because `#routeLimit` was reached, in order of arrival. */
   readonly #routesOverLimit = new Map<string, SelectedRoute>()
@@ -54,11 +61,12 @@ export class Rib {
   }
 
   /**
-   * Chooses the route to `prefix` again, from what the nodes now claim or announce. Returns false if no route is
+   * Chooses the route to `prefix` again, from what the nodes now claim or announce. Returns undefined if no route is
    * wanted.
    */
-  select(prefix: Prefix): boolean {
-    const before = kindCountedTowardsLimit(this.#selected.get(prefix.text))
+  select(prefix: Prefix): SelectedRoute | undefined {
+    const former = this.get(prefix)
+    const before = kindCountedTowardsLimit(former)
     if (before) this.#routeCounts[before] -= 1
     const selected = this.#applyRouteLimit(
       selectRoute(this.#claimsAndAnnouncersOf(prefix), this.#policy),
@@ -67,14 +75,16 @@ export class Rib {
     if (after) this.#routeCounts[after] += 1
     if (selected && isOverRouteLimit(selected)) this.#routesOverLimit.set(prefix.text, selected)
     else this.#routesOverLimit.delete(prefix.text)
-    if (selected) {
-      this.#selected.set(prefix.text, selected)
-      this.#trie.set(prefix, prefix)
-    } else {
-      this.#selected.delete(prefix.text)
-      this.#trie.delete(prefix)
-    }
-    return selected !== undefined
+    const home = selected && this.#homeOf(selected)
+    if (former && this.#homeOf(former) !== home) this.#homeOf(former).delete(prefix.text)
+    if (selected) home?.set(prefix.text, selected)
+    if (!selected) this.#trie.delete(prefix)
+    else if (!former) this.#trie.set(prefix, prefix)
+    return selected
+  }
+
+  #homeOf(selected: SelectedRoute): Map<string, SelectedRoute> {
+    return isRefusedAnnouncement(selected) ? this.#refusedAnnouncements : this.#selected
   }
 
   /**
@@ -89,11 +99,19 @@ export class Rib {
   }
 
   get(prefix: Pick<Prefix, 'text'>): SelectedRoute | undefined {
-    return this.#selected.get(prefix.text)
+    return this.#selected.get(prefix.text) ?? this.#refusedAnnouncements.get(prefix.text)
   }
 
   all(): SelectedRoute[] {
+    return [...this.#selected.values(), ...this.#refusedAnnouncements.values()]
+  }
+
+  exceptRefusedAnnouncements(): SelectedRoute[] {
     return [...this.#selected.values()]
+  }
+
+  get refusedAnnouncementCount(): number {
+    return this.#refusedAnnouncements.size
   }
 
   prefixes(predicate: (selected: SelectedRoute) => boolean = () => true): Prefix[] {

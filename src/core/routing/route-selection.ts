@@ -13,12 +13,21 @@ import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hop-cache.ts'
 import type { NodeId, NodeRecord, UnderlayInfo } from '../records/record.ts'
+import { sortedIndexOf } from '../records/sorted-node-ids.ts'
 import { unreachable } from '../step/invariant.ts'
 
 /** True if routing policy allows the route, whether or not it has a usable next hop. */
 export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
+
+/** Nothing limits the number of these routes: each node can add 64. */
+export const isRefusedAnnouncement = (selected: SelectedRoute): boolean =>
+  selected.kind === 'extra' && !isRoutePermitted(selected)
+
+/** False if the route is refused because of the records and the settings alone. */
+export const dependsOnHost = ({ outcome }: SelectedRoute): boolean =>
+  !('refusal' in outcome && (outcome.by !== undefined || outcome.refusal === 'accept-list'))
 
 /**
  * True if the route can change even while node records and interfaces stay the same:
@@ -126,14 +135,17 @@ function chooseDestinationNode(
   if (winner?.claim.state === 'confirmed') return { kind: 'claim', origin: winner.origin }
   const keeper = announced.keptAddressOwner(policy)
   if (keeper !== undefined) return { kind: 'kept', origin: keeper }
-  const nodes = [...announcers].sort()
+  // A refusal also holds for every higher id, except that of the subnet's holder. So only four nodes can win: this
+  // one, the lowest living one, the lowest of all, and the holder.
   const inOrder = [
-    ...nodes.filter((node) => node === policy.self),
-    ...nodes.filter((node) => !policy.isGone(node)),
-    ...nodes.filter((node) => policy.isGone(node)),
+    policy.self,
+    announcers.find((node) => node !== policy.self && !policy.isGone(node)),
+    announcers.find((node) => node !== policy.self),
+    ownerLookup.holder(prefix)?.origin,
   ]
   let refused: DestinationNode | undefined
-  for (const origin of inOrder) {
+  for (const origin of new Set(inOrder)) {
+    if (!origin || announcers[sortedIndexOf(origin, announcers)] !== origin) continue
     const fault = validateAnnouncedPrefix(prefix, origin, policy, ownerLookup)
     if (!fault) return { kind: 'extra', origin }
     if (origin !== policy.self) refused ??= { kind: 'extra', origin, fault }

@@ -17,7 +17,7 @@ import type { RouteState, RouteView } from '../vocabulary/view.ts'
 import type { WhyRouteIsUnused } from './effective-route-cache.ts'
 import type { EffectiveRouteChecker } from './effective-route-checker.ts'
 import { isOverRouteLimit, type Rib } from './rib.ts'
-import type { SelectedRoute } from './route-selection.ts'
+import { isRefusedAnnouncement, type SelectedRoute } from './route-selection.ts'
 import type { WantedFib } from './wanted-fib.ts'
 
 interface RouteStatesDeps {
@@ -35,6 +35,9 @@ export interface NodeLookupDeps {
   readonly peers: ConnectedPeers
 }
 
+/** How many refused announcements are logged and listed as problems. `starling routes` shows them all. */
+const refusalsReportedMax = 256
+
 export class RouteStateTracker {
   readonly #context: AgentContext
   readonly #router: RouteStatesDeps
@@ -43,6 +46,8 @@ export class RouteStateTracker {
   readonly #changed = new Set<string>()
   /** Routes that have changed. Each stays in this set until a lookup confirms that the kernel uses it. */
   readonly #unconfirmedRoutes = new Set<string>()
+  /** The refused announcements, oldest first, except those that exceed the route limit. */
+  readonly #refusals = new Set<string>()
   #isAtRouteLimit = false
 
   constructor(context: AgentContext, router: RouteStatesDeps, deps: NodeLookupDeps) {
@@ -65,9 +70,9 @@ export class RouteStateTracker {
     return full ? [full, ...ofRoutes] : ofRoutes
   }
 
-  *views(): Generator<RouteView> {
+  *views(routes: readonly SelectedRoute[] = this.#router.rib.all()): Generator<RouteView> {
     const { rib, kernel, wanted } = this.#router
-    for (const prefix of rib.prefixes()) {
+    for (const { prefix } of routes) {
       const selected = rib.get(prefix)
       if (selected) yield this.#view(selected)
     }
@@ -77,7 +82,9 @@ export class RouteStateTracker {
 
   /** The routes that may have a problem, so that a status query can skip the thousands of healthy routes. */
   get #possiblyFaulty(): SelectedRoute[] {
-    const texts = new Set([...this.#unconfirmedRoutes, ...this.#changed])
+    const refusals: string[] = []
+    for (const text of this.#refusals) if (refusals.push(text) === refusalsReportedMax) break
+    const texts = new Set([...this.#unconfirmedRoutes, ...refusals, ...this.#changed])
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
@@ -115,9 +122,13 @@ export class RouteStateTracker {
     for (const text of this.#changed) {
       this.#unconfirmedRoutes.delete(text)
       const selected = rib.get({ text })
-      if (!selected) continue
+      const isRefused = selected !== undefined && isRefusedAnnouncement(selected)
+      if (isRefused && !isOverRouteLimit(selected)) this.#refusals.add(text)
+      else this.#refusals.delete(text)
+      if (!selected || (isRefused && this.#refusals.size > refusalsReportedMax)) continue
       const state = this.stateOf(selected)
-      if (state !== 'installed' || !this.#isUsageKnown(selected)) this.#unconfirmedRoutes.add(text)
+      const isConfirmed = state === 'installed' && this.#isUsageKnown(selected)
+      if (!isRefused && !isConfirmed) this.#unconfirmedRoutes.add(text)
       // Log only a new state, and skip the transient `missing` state. Otherwise every failed retry would log the same
       // problem again.
       if (state === 'missing' || this.#lastLoggedStates.get(text) === state) continue

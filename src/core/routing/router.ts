@@ -19,7 +19,7 @@ import { EffectiveRouteChecker } from './effective-route-checker.ts'
 import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
 import { Rib } from './rib.ts'
 import { RouteChangePlanner } from './route-change-planner.ts'
-import { isRoutePermitted } from './route-selection.ts'
+import { dependsOnHost, isRefusedAnnouncement, isRoutePermitted } from './route-selection.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-state-tracker.ts'
 import { type RouteWritingMode, WantedFib } from './wanted-fib.ts'
 
@@ -45,6 +45,7 @@ export class Router {
   uplinkIfindex: number | undefined
   readonly #context: AgentContext
   readonly #config: CoreConfig
+  readonly #cluster: RouterDeps['cluster']
   /** Prefixes to re-evaluate because the host's state has changed. */
   readonly #reselectQueue: BatchedWorkQueue<Prefix>
   #reachableRevision = 0
@@ -61,6 +62,7 @@ export class Router {
     const { cluster, liveness, host, finder } = deps
     this.#context = context
     this.#config = config
+    this.#cluster = cluster
     this.#reselectQueue = new BatchedWorkQueue(
       (run) => context.createTimer('routes', run),
       (prefixes) => {
@@ -102,7 +104,7 @@ export class Router {
 
   /** True if no work is pending: every route is either correct or known to be impossible to install. */
   get isSettled(): boolean {
-    return this.writer.isSettled && this.#reselectQueue.isIdle
+    return this.writer.isSettled && this.#reselectQueue.isIdle && this.#cluster.isSettled
   }
 
   /** Sets the uplink and the local tunnel endpoints. The uplink is the default interface for link-local next hops. */
@@ -113,7 +115,7 @@ export class Router {
     this.paths.ownUnderlay = ownUnderlay
     // Re-evaluate all prefixes at once rather than in batches. Otherwise the tunnel's firewall would briefly block the
     // hosts that had not been re-evaluated yet.
-    this.reselect(this.rib.prefixes())
+    this.reselect(this.rib.prefixes(dependsOnHost))
   }
 
   get reachableRevision(): number {
@@ -126,7 +128,10 @@ export class Router {
 
   /** Prefixes of other nodes that this node's policy lets it route to. */
   get reachablePrefixes(): Prefix[] {
-    return this.rib.prefixes(isRoutePermitted)
+    return this.rib
+      .exceptRefusedAnnouncements()
+      .filter(isRoutePermitted)
+      .map(({ prefix }) => prefix)
   }
 
   /**
@@ -220,13 +225,17 @@ export class Router {
   #reselect(prefix: Prefix): void {
     const key = this.wanted.keyOf(prefix)
     this.selectionCount += 1
-    const wasPermitted = isRoutePermitted(this.rib.get(prefix))
-    if (this.rib.select(prefix)) this.checks.scheduleFirstLookup(key)
+    const before = this.rib.get(prefix)
+    const after = this.rib.select(prefix)
+    // A prefix that stays refused has nothing in the kernel to update.
+    if (before && after && [before, after].every(isRefusedAnnouncement))
+      return this.states.markChanged(prefix)
+    if (after) this.checks.scheduleFirstLookup(key)
     else {
       this.states.forget(prefix)
       this.checks.forget(key)
     }
-    if (isRoutePermitted(this.rib.get(prefix)) !== wasPermitted) this.#reachableRevision += 1
+    if (isRoutePermitted(after) !== isRoutePermitted(before)) this.#reachableRevision += 1
     this.kernel.clearFailure(key)
     this.#refreshRoute(prefix)
   }
@@ -239,7 +248,7 @@ export class Router {
   refreshRoutesVia(addresses: readonly Address[]): void {
     if (addresses.length === 0) return
     const moved = new Set(addresses.map(({ text }) => text))
-    for (const { prefix, outcome } of this.rib.all()) {
+    for (const { prefix, outcome } of this.rib.exceptRefusedAnnouncements()) {
       if ('hop' in outcome && moved.has(outcome.hop.address.text)) {
         this.kernel.clearFailure(this.wanted.keyOf(prefix))
         this.#refreshRoute(prefix)
@@ -249,7 +258,7 @@ export class Router {
 
   refreshAllRoutes(): void {
     this.markUnannouncedDirty()
-    for (const { prefix } of this.rib.all()) this.#refreshRoute(prefix)
+    for (const { prefix } of this.rib.exceptRefusedAnnouncements()) this.#refreshRoute(prefix)
   }
 
   #refreshRoute(prefix: Prefix): void {

@@ -42,8 +42,12 @@ export interface AgentView {
   readonly claims: readonly SubnetClaimView[]
   readonly routes: readonly RouteView[]
   readonly nodes: readonly NodeView[]
-  /** Lazy versions of `routes` and `nodes`, which compute each item when it is read. */
-  lazily?(): { readonly routes: Iterable<RouteView>; readonly nodes: Iterable<NodeView> }
+  /** Lazy versions of `routes` and `nodes`, which compute each item when it is read. Refused announcements are only counted. */
+  lazily?(): {
+    readonly routes: Iterable<RouteView>
+    readonly refusedLeftOut: number
+    readonly nodes: Iterable<NodeView>
+  }
   readonly problems: readonly Problem[]
   /** The digest of all node records known here. Nodes with equal digests have the same records. */
   readonly root: string

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream, streamPair } from '@libp2p/utils'
@@ -53,14 +53,14 @@ function world(isGossipFlowing = () => true) {
     traffic: emptyTrafficCounters(),
   })
   links.start()
-  const connect = (id = peer) => {
+  const connect = (id = peer, stream?: Stream) => {
     const connection = {
       status: 'open',
       remotePeer: { toString: () => id },
       remoteAddr: multiaddr(
         '/ip6/fd00::1/tcp/7871/p2p/12D3KooWK99VoVxNE7XzyBwXEzW7xhK7Gpv85r9F3V3fyKSUKPH5',
       ),
-      newStream: () => new Promise(() => undefined),
+      newStream: async () => stream ?? new Promise(() => undefined),
       abort() {
         this.status = 'aborted'
       },
@@ -97,6 +97,31 @@ test('messages that wait in the inbox are delivered before their sender is repor
   links.handleConnectionClosed(connection)
   assert.deepEqual(seen, ['peer-connected', 'sync-received', 'gossip', 'peer-disconnected'])
   assert.ok(others < 2_000)
+})
+
+test('a peer that has filled the inbox loses further large messages, and other peers do not', async () => {
+  const { seen, links, inbox, connect } = world()
+  let isBlocked = true
+  function* blocking() {
+    while (isBlocked) yield 1_000
+  }
+  inbox.push(peer, blocking(), 5 * 2 ** 20)
+  const pushes = mock.method(inbox, 'push')
+  for (const id of [peer, 'other' as NodeId]) {
+    const [near, far] = await streamPair()
+    links.handleSyncStream(near, connect(id))
+    const frames = lpStream(far)
+    await frames.write(new Uint8Array(40_000))
+    await frames.write(encodeHeartbeat({ isPing: false, digest: '0'.repeat(16) }))
+  }
+  const haveArrived = () => seen.filter((type) => type === 'digest-received').length === 2
+  await until('both have arrived', haveArrived).finally(() => {
+    isBlocked = false
+  })
+  assert.deepEqual(
+    pushes.mock.calls.map((call) => call.arguments[0]),
+    ['other'],
+  )
 })
 
 test('two connections of a peer are one peer', () => {
@@ -169,6 +194,20 @@ test('an overdue peer makes the others be asked, but not right after a false ala
   const before = overdue()
   await clock.advance(9_000)
   assert.equal(overdue() - before, 1)
+  links.handleSilentHost()
+  await receiveBoth()
+  await clock.advance(4_000)
+  assert.equal(overdue() - before, 3, 'the end of a real outage is no false alarm')
+})
+
+test('a new connection is watched as soon as its streams are open', async () => {
+  const { clock, seen, links, connect } = world()
+  const [outgoing] = await streamPair()
+  links.setWatchedPeers([{ id: peer, addresses: [], watched: true }])
+  links.handleSyncStream(await pong(), connect(peer, outgoing))
+  await until('the peer is heard', () => seen.includes('digest-received'))
+  await clock.advance(2_400)
+  assert.ok(seen.includes('peer-overdue'))
 })
 
 test('a connection that answers again makes a new one beside it unnecessary', () => {

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { snapshotForStatus, toStatusResponse } from '../../../src/api/status-response.ts'
+import { defaultNoteFormatter } from '../../../src/messages/catalogue.ts'
 import {
   makeClaim,
   makeRecord,
@@ -147,5 +149,68 @@ describe('routes to announced prefixes', () => {
     cluster.advance(1_000)
     assert.equal(host.routes.length, 5)
     assert.ok(!codes(host).includes('routes-full'))
+  })
+})
+
+describe('overlapping announcements', () => {
+  const [lowest, ...others] = Array.from({ length: 11 }, (_, at) => testNode(10 + at)).sort(
+    (a, b) => (a.id < b.id ? -1 : 1),
+  )
+  const announce = (node: typeof lowest, prefixes: readonly string[], seqno = 1) => {
+    assert.ok(node)
+    const extras = prefixes.map(parsePrefixOrThrow)
+    return node.signer(makeRecord(node, { extras, version: { incarnation: 1, seqno } }))
+  }
+  const startAmongInnerPrefixes = () => {
+    const cluster = new TestCluster()
+    const host = cluster.startHost(self)
+    for (const [index, node] of others.entries())
+      host.receive(
+        announce(
+          node,
+          Array.from({ length: 64 }, (_, at) => `10.50.${index}.${at}/32`),
+        ),
+      )
+    cluster.advance(10_000)
+    assert.equal(host.routes.length, 640)
+    return { cluster, host }
+  }
+
+  it('change the routes inside them in batches, and the agent is not converged before the last', () => {
+    const { cluster, host } = startAmongInnerPrefixes()
+    host.receive(announce(lowest, ['10.50.0.0/16']))
+    cluster.advance(1)
+    assert.ok(host.routes.length > 1 && host.routes.length < 640)
+    assert.equal(host.agent.view().convergence.kernelEqual, false)
+    cluster.advance(1_000)
+    assert.equal(host.routes.length, 1)
+    assert.equal(host.agent.view().convergence.kernelEqual, true)
+  })
+
+  it('leave no route behind if they are withdrawn between two batches', () => {
+    const { cluster, host } = startAmongInnerPrefixes()
+    host.receive(announce(lowest, ['10.50.0.0/16']))
+    cluster.advance(2)
+    host.receive(announce(lowest, [], 2))
+    cluster.advance(1_000)
+    assert.equal(host.routes.length, 640)
+    assert.ok(!codes(host).includes('route-refused'))
+  })
+
+  it('are all counted if they are refused, but only 256 are problems', async () => {
+    const { cluster, host } = startAmongInnerPrefixes()
+    host.receive(announce(lowest, ['10.50.0.0/16']))
+    cluster.advance(1_000)
+    const view = host.agent.view()
+    const status = toStatusResponse(
+      await snapshotForStatus(view),
+      0,
+      new Map(),
+      defaultNoteFormatter,
+    )
+    assert.equal(status.routes.refused, 640)
+    assert.equal(view.routes.filter(({ state }) => state === 'refused').length, 640)
+    assert.equal(status.problems.filter(({ code }) => code === 'route-refused').length, 256)
+    assert.equal(host.notes('route-refused').length, 256)
   })
 })

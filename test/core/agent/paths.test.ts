@@ -118,6 +118,20 @@ describe('a path that works', () => {
     )
   })
 
+  it('is direct again without a trial after the uplink was down', () => {
+    const { cluster, a, assertBoth } = pair()
+    a.kernel.setLink('eth0', 'down')
+    cluster.advance(1_000)
+    const before = a.effects.length
+    a.kernel.setLink('eth0', 'up')
+    cluster.advance(10_000)
+    assertBoth('direct 1500 works')
+    const written = a.effects
+      .slice(before)
+      .flatMap((effect) => (effect.type === 'apply-routes' ? effect.changes : []))
+    assert.deepEqual([...new Set(written.map(({ key }) => key.prefix.length))], [22])
+  })
+
   it('gets its share of the routine tests while others cannot start', () => {
     const cluster = new TestCluster()
     const pools = [defaultPool, { prefix: parsePrefixOrThrow('fd00:10::/63'), subnetLength: 64 }]

@@ -91,3 +91,29 @@ describe('a node that has returned', () => {
     assert.equal(isWatched(), true)
   })
 })
+
+it('a node that has stayed doubts the reports with which lost nodes return', () => {
+  const [cluster, host] = returned()
+  cluster.advance(130_000)
+  const about = (node: NodeFixture, observer: number) =>
+    ({ node: node.id, incarnation: 1, observer, state: 'host-down' }) as const
+  host.receive(
+    b.signer(
+      makeRecord(b, {
+        claims: [makeClaim('172.16.8.0/22')],
+        version: { incarnation: 1, seqno: 2 },
+        observed: [about(c, 1), about(d, 1)],
+      }),
+    ),
+  )
+  const returning = { version: { incarnation: 2, seqno: 5 }, observed: [about(b, 2)] }
+  compare(
+    host,
+    [c, d].map((node) => node.signer(makeRecord(node, returning))),
+  )
+  cluster.settle()
+  assert.deepEqual(host.routes, routed)
+  cluster.dialOutcome = () => 'silent'
+  cluster.advance(15_000)
+  assert.deepEqual(host.routes, turned)
+})

@@ -98,7 +98,7 @@ class Derived {
       members: records.members,
       prefixes: all.map((prefix) => {
         const { winner, announcers, keptAddressOwner } = cluster.claimsAndAnnouncersOf(prefix)
-        const broader = cluster.enclosingAnnouncements(prefix)
+        const broader = [...cluster.enclosingAnnouncements(prefix)]
         return {
           prefix: prefix.text,
           standings: cluster.ownership.rankedClaims(prefix),

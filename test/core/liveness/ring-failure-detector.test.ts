@@ -220,6 +220,16 @@ describe('a watching node', () => {
     assert.ok(known >= 3 + 8 && known < 30, `${known} of 60 after half a minute`)
   })
 
+  it('goes on watching beyond a silent neighbour whose connection closes before its dial ends', () => {
+    const { overdue, connected, failureDetector, now } = new Surroundings({ strangers: 5 })
+    overdue.add(a)
+    failureDetector.updateMonitoredNodes(now)
+    overdue.delete(a)
+    connected.delete(a)
+    failureDetector.updateMonitoredNodes(now)
+    assert.ok(failureDetector.monitoredNodes.has(c))
+  })
+
   it('takes back what was refuted, and does not repeat it soon while others reach the node', () => {
     const around = new Surroundings()
     around.connected.delete(a)

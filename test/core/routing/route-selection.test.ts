@@ -61,7 +61,7 @@ function selected(text: string, situation: Situation) {
         claim: makeClaim(text, { state: claim.state ?? 'confirmed' }),
         standing: 'winner',
       },
-      announcers: (announcers ?? []).map(({ id }) => id),
+      announcers: (announcers ?? []).map(({ id }) => id).sort(),
       keptAddressOwner: () => keeper?.id,
       ownerLookup: { holder: () => holder, enclosingAnnouncements: () => broader },
       record: (origin) => {
