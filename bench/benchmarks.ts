@@ -14,6 +14,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   history: async () => (await import('./full-host.ts')).history,
   'crowd-names': async () => (await import('./crowd-names.ts')).crowdNames,
   stalls: async () => (await import('./stalls.ts')).stalls,
+  overlaps: async () => (await import('./overlaps.ts')).overlaps,
   survey: async () => (await import('./survey.ts')).survey,
   'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
   liveness: async () => (await import('./liveness.ts')).liveness,

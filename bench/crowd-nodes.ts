@@ -1,11 +1,13 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
+import { Random } from '../simulations/sim/random.ts'
 import { selectGossipNeighbours } from '../src/core/gossip/peer-overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
+import { comparePrefixes, prefix } from '../src/core/ip/prefix.ts'
 import { emptyPagedList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
-import type { NodeRecord, SignedEntry } from '../src/core/records/record.ts'
+import { type NodeRecord, recordLimits, type SignedEntry } from '../src/core/records/record.ts'
 import { truncatedSha256 } from '../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
@@ -27,7 +29,17 @@ export interface CrowdShape {
   readonly services?: number
   /** How often a tenth of the hosts can be lost and return. */
   readonly outages?: number
+  readonly latecomers?: Latecomers
 }
+
+/** Nodes that are missing at first. Each announces as many prefixes as it may. */
+export interface Latecomers {
+  readonly count: number
+  /** `equal`: all announce the same prefixes. `nested`: each has its own, of all lengths, inside those of the others. */
+  readonly prefixes: 'equal' | 'nested'
+}
+
+export const announcedNetwork = parsePrefixOrThrow('100.0.0.0/8')
 
 export class CrowdNodes {
   readonly shape: CrowdShape
@@ -42,6 +54,8 @@ export class CrowdNodes {
   readonly neighbours: readonly number[]
   /** Indexes of the played nodes that an outage takes. */
   readonly lost: readonly number[]
+  /** Indexes of the latecomers. The highest id comes first, so that each one displaces the one before it. */
+  readonly late: readonly number[]
 
   readonly #lists = new Map<number, ReadonlyMap<string, PagedList>>()
 
@@ -58,7 +72,15 @@ export class CrowdNodes {
     this.real = all.filter((_, at) => at % 3 === 0 && at / 3 < real)
     this.played = all.filter((keys) => !this.real.includes(keys))
     const ids = all.map(({ id }) => id)
-    const near = new Set(this.real.flatMap(({ id }) => selectGossipNeighbours(id, ids)))
+    const neighboursAmong = (members: typeof ids) =>
+      this.real.flatMap(({ id }) => selectGossipNeighbours(id, members))
+    const near = new Set(neighboursAmong(ids))
+    this.late = this.played
+      .flatMap(({ id }, at) => (near.has(id) ? [] : at))
+      .slice(0, shape.latecomers?.count ?? 0)
+      .reverse()
+    const lateIds = new Set(this.late.map((index) => this.#keysOf(index).id))
+    for (const id of neighboursAmong(ids.filter((each) => !lateIds.has(each)))) near.add(id)
     this.neighbours = this.played.flatMap(({ id }, at) => (near.has(id) ? at : []))
     this.lost = this.played.flatMap(({ id }, at) => (at % 10 === 5 && !near.has(id) ? at : []))
   }
@@ -83,11 +105,27 @@ export class CrowdNodes {
     ]
   }
 
+  arrival(): SignedEntry[] {
+    return this.late.map((index) => {
+      const random = new Random(this.shape.latecomers?.prefixes === 'equal' ? 0 : index)
+      const extras = Array.from({ length: recordLimits.extras }, (_, at) => {
+        const offset = BigInt(random.below(2 ** 24))
+        return prefix(4, announcedNetwork.first + offset, Math.min(8 + at, 32))
+      })
+      const distinct = new Map(extras.map((each) => [each.text, each]))
+      return this.entry(index, { extras: [...distinct.values()].sort(comparePrefixes) })
+    })
+  }
+
   /** The record of a played node. */
   entry(index: number, more: Partial<NodeRecord> = {}): SignedEntry<NodeRecord> {
     const keys = this.#keysOf(index)
     const place = playedAddress(index)
-    const prefix = subnetAt(this.pool, BigInt(index))
+    // The real agent takes the lowest free subnet, which is that of the last latecomer.
+    const subnet = subnetAt(
+      this.pool,
+      BigInt(index === this.late.at(-1) ? this.played.length : index),
+    )
     const lists = [...this.listsOf(index)].map(([name, { root }]) => ({
       name,
       root,
@@ -99,7 +137,7 @@ export class CrowdNodes {
       nextHops: [parseAddressOrThrow(place)],
       addresses: [`/ip4/${place}/tcp/${port}`],
       pools: [this.pool],
-      claims: [{ prefix, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
+      claims: [{ prefix: subnet, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
       bootedAtMs: 1.7e12,
       moves: 0,
       tunnel: { port: 4_790, isUsedOnLan: false, hasGateway: true },

@@ -4,7 +4,7 @@
  *     crowd-player.ts SHAPE PLAYERS PLAYER
  *
  * The line `AT COUNT GAP` changes COUNT records, one every GAP ms from the time AT on. Each line `outage` begins or
- * ends one. Ends with its input.
+ * ends one, and `arrival` brings the latecomers. Ends with its input.
  */
 
 import { createSocket } from 'node:dgram'
@@ -44,12 +44,13 @@ const [players = 0, player = 0] = process.argv.slice(3).map(Number)
 const { size, outages = 0 } = nodes.shape
 /** Signed ahead, because the players share the cores with the agent. */
 const bursts = Array.from({ length: outages }, (_, at) => nodes.outage(at + 1)).flat()
+const arrival = nodes.arrival()
 const indexes = new Map(nodes.played.map(({ id }, index) => [id, index]))
 const records = new RecordMap(0)
 /** By their place among all neighbours. */
 const transports = new Map<number, Transport>()
 
-for (const index of nodes.played.keys()) merge(nodes.entry(index))
+for (const index of nodes.played.keys()) if (!nodes.late.includes(index)) merge(nodes.entry(index))
 for (const [place, index] of nodes.neighbours.entries()) {
   const keys = nodes.played[index]
   if (keys && place % players === player) transports.set(place, await play(keys, index))
@@ -59,6 +60,7 @@ console.log('ready')
 
 for await (const line of createInterface({ input: process.stdin })) {
   if (line === 'outage') spread(bursts.shift() ?? [])
+  else if (line === 'arrival') spread(arrival)
   else await announce(line.split(' ').map(Number))
 }
 process.exit()

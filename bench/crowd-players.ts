@@ -25,7 +25,9 @@ export async function startPlayers(
   for (const local of [network, nodes.pool.prefix.text])
     await stage.ip(`route replace local ${local} dev lo`)
   for (const [at, { address }] of hosts.slice(0, -1).entries())
-    await stage.ip(`route replace ${subnetOf(nodes, nodes.played.length + at)} via ${address}`)
+    await stage.ip(
+      `route replace ${subnetOf(nodes, nodes.late.at(-1) ?? nodes.played.length + at)} via ${address}`,
+    )
   const words = [process.execPath, player, JSON.stringify(nodes.shape), `${count}`]
   const all = await Promise.all(
     Array.from({ length: count }, (_, at) =>

@@ -1,5 +1,6 @@
 /** Measures how long a cluster takes after typical failures until all of its kernels have the right routes. */
 
+import { setTimeout as pause } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { Container } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
@@ -7,7 +8,7 @@ import { ip } from '../simulations/lab/iproute.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
-import { noObserver, startAgents, subnetOf, withCluster } from './cluster.ts'
+import { type Cluster, noObserver, owned, startAgents, subnetOf, withCluster } from './cluster.ts'
 
 interface Failure {
   readonly what: string
@@ -19,7 +20,17 @@ interface Failure {
   readonly end: () => Promise<unknown>
 }
 
-type Subnets = ReadonlyMap<LabHost, string>
+interface Kernel {
+  /** Counts the changes of our routes. */
+  readonly revision: number
+  readonly unreachable: ReadonlySet<string>
+}
+
+interface Watch {
+  readonly subnets: ReadonlyMap<LabHost, string>
+  readonly kernels: ReadonlyMap<LabHost, Kernel>
+  readonly routesLost: number
+}
 
 /** Two hosts exchange echoes and never fail, and they must both be in the same half. */
 const hostsMin = 4
@@ -27,29 +38,40 @@ const hostsMin = 4
 const otherAddress = '10.0.250.1'
 const echoIntervalMs = 20
 const patienceMs = 120_000
+/** Routes return before the connections do. A failure in between meets busy cores and unfinished handshakes. */
+const passes = [
+  { when: 'at once', pauseMs: 0 },
+  { when: 'after a pause', pauseMs: 10_000 },
+] as const
 
 export const failures: Benchmark = async ({ quick, print, program, hosts = quick ? 4 : 16 }) => {
   const figures = await withCluster(Math.max(hostsMin, hosts), async (cluster) => {
     await startAgents(cluster, program)
-    const subnets = new Map<LabHost, string>()
-    for (const host of cluster.hosts) subnets.set(host, await subnetOf(host))
+    const watch = await watchKernels(cluster, cluster.hosts.slice(0, cluster.hosts.length / 2))
     const [near, far] = await Promise.all(cluster.hosts.slice(0, 2).map(addContainer))
     const victim = cluster.hosts.at(-1)
     if (!near || !far || !victim) throw new Error('the cluster has too few hosts')
 
     const stopPinging = await near.startPinging(far, echoIntervalMs)
     const times: Figure[] = []
-    for (const failure of failuresOf(cluster.hosts, victim)) {
-      print(failure.what)
-      await failure.begin()
-      times.push(figure(failure.what, 'ms', [await timeUntilRoutesAreRight(subnets, failure)]))
-      await failure.end()
-      times.push(figure('  return', 'ms', [await timeUntilRoutesAreRight(subnets, { lost: [] })]))
+    await ip(`-n ${victim.switch} link add br1 up type bridge`)
+    for (const { when, pauseMs } of quick ? passes.slice(0, 1) : passes) {
+      for (const failure of failuresOf(cluster.hosts, victim)) {
+        const what = `${failure.what}, ${when}`
+        await pause(pauseMs)
+        print(what)
+        await failure.begin()
+        const tookMs = await timeUntilRoutesAreRight(watch, failure)
+        times.push(figure(what, 'ms', [tookMs], { goal: { medianMax: 5_000 } }))
+        await failure.end()
+        times.push(figure('  return', 'ms', [await timeUntilRoutesAreRight(watch, { lost: [] })]))
+      }
     }
     const { sent, received } = await stopPinging()
     const goal = { medianMax: 0 }
     return [
       ...times,
+      figure('routes to living hosts lost', 'count', [watch.routesLost], { goal }),
       figure('echoes lost between other hosts', 'count', [sent - received], { goal }),
     ]
   })
@@ -75,10 +97,7 @@ function failuresOf(hosts: readonly LabHost[], victim: LabHost): Failure[] {
     {
       what: 'half of the hosts cut off',
       lost: half,
-      begin: async () => {
-        await ip(`-n ${victim.switch} link add br1 up type bridge`)
-        await Promise.all(half.map((host) => host.reconnect('br1')))
-      },
+      begin: () => Promise.all(half.map((host) => host.reconnect('br1'))),
       end: () => Promise.all(half.map((host) => host.reconnect())),
     },
     {
@@ -101,26 +120,60 @@ async function changeAddress(
   await host.ip(`addr replace ${to}/16 dev eth0`)
 }
 
-/** Polls the kernels of all hosts that are not lost. Their routes to the lost hosts must be `unreachable`. */
+/**
+ * Waits until the hosts that are not lost have `unreachable` routes to the others. A kernel is read only once the
+ * observer expects it to be right: reading all of them all the time would take one of the agents' two cores.
+ */
 async function timeUntilRoutesAreRight(
-  subnets: Subnets,
+  { subnets, kernels }: Watch,
   { lost, moved }: Pick<Failure, 'lost' | 'moved'>,
 ): Promise<number> {
   const nextHopOf = (host: LabHost): string =>
     lost.includes(host) ? 'unreachable' : (moved?.get(host) ?? host.address)
-  const isRight = async (host: LabHost): Promise<boolean> => {
-    const others = [...subnets].filter(([other]) => other !== host)
-    const routes = await host.routes()
-    return isDeepStrictEqual(
-      new Map(routes.map(({ dst, gateway, type }) => [dst, gateway ?? type])),
-      new Map(others.map(([other, subnet]) => [subnet, nextHopOf(other)])),
-    )
+  const lastReads = new Map<LabHost, { revision: number; isRight: boolean }>()
+  const isRight = async ([host, { revision, unreachable }]: [LabHost, Kernel]) => {
+    if (unreachable.size !== lost.length) return false
+    if (lastReads.get(host)?.revision !== revision) {
+      const others = [...subnets].filter(([other]) => other !== host)
+      const routes = await host.routes()
+      const isRight = isDeepStrictEqual(
+        new Map(routes.map(({ dst, gateway, type }) => [dst, gateway ?? type])),
+        new Map(others.map(([other, subnet]) => [subnet, nextHopOf(other)])),
+      )
+      lastReads.set(host, { revision, isRight })
+    }
+    return lastReads.get(host)?.isRight
   }
-  const hosts = [...subnets.keys()].filter((host) => !lost.includes(host))
+  const living = [...kernels].filter(([host]) => !lost.includes(host))
   const fromMs = monotonicNow()
-  const areAllRight = async () => (await Promise.all(hosts.map(isRight))).every(Boolean)
-  await until('all kernels have the right routes', areAllRight, patienceMs)
+  const areAllRight = async () => (await Promise.all(living.map(isRight))).every(Boolean)
+  await until('all kernels have the right routes', areAllRight, patienceMs, { pauseMs: 50 })
   return monotonicNow() - fromMs
+}
+
+/** `spared` are the hosts that never fail, and so must keep their routes to each other. */
+async function watchKernels(
+  { hosts, observer }: Cluster,
+  spared: readonly LabHost[],
+): Promise<Watch> {
+  const subnets = new Map<LabHost, string>()
+  for (const host of hosts) subnets.set(host, await subnetOf(host))
+  const kernels = new Map(
+    hosts.map((host) => [host, { revision: 0, unreachable: new Set<string>() }]),
+  )
+  const watch = { subnets, kernels, routesLost: 0 }
+  observer.listen(({ namespaceIndex, type, destination, protocol, isUnicast }) => {
+    const host = hosts[namespaceIndex]
+    const kernel = host && kernels.get(host)
+    if (!kernel || protocol !== owned) return
+    kernel.revision += 1
+    if (type === 'removed') return
+    if (isUnicast) return void kernel.unreachable.delete(destination)
+    kernel.unreachable.add(destination)
+    if (spared.includes(host) && spared.some((other) => subnets.get(other) === destination))
+      watch.routesLost += 1
+  })
+  return watch
 }
 
 async function addContainer(host: LabHost): Promise<Container> {

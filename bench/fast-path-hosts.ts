@@ -1,7 +1,14 @@
-/** Prepares three hosts for the benchmark `fast-path`, and controls their agents. */
+/** Prepares the hosts for the benchmark `fast-path`, and controls their agents. */
 
+import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { eth0AddressIn, ip, pidsIn, runInNamespace } from '../simulations/lab/iproute.ts'
+import {
+  addNamespace,
+  eth0AddressIn,
+  ip,
+  pidsIn,
+  runInNamespace,
+} from '../simulations/lab/iproute.ts'
 import type { Lab } from '../simulations/lab/lab.ts'
 import { kill } from '../simulations/lab/leftovers.ts'
 import { until } from '../simulations/lab/poll.ts'
@@ -28,19 +35,27 @@ const flowtableDevices = ['eth0', 'starling-x', containerPort]
 
 const patienceMs = 120_000
 
-export async function addHosts(lab: Lab): Promise<Hosts> {
-  for (const lan of [1, 2]) await lab.addLan(lan)
-  const add = async (lan: number): Promise<LabHost> => {
-    const host = await lab.addHost()
-    await lab.moveToLan(host, lan)
-    await addDockerRules(host.namespace)
-    return host
+export async function addLans(lab: Lab): Promise<void> {
+  for (const lan of [1, 2]) {
+    await lab.addLan(lan)
+    // A bridge borrows the MAC address of a port, so a further host could interrupt the router.
+    await ip(`-n ${lab.name}-switch link set br${lan} address 02:00:00:00:00:0${lan}`)
   }
-  const hosts = { first: await add(1), near: await add(1), far: await add(2) }
+}
+
+export async function addHosts(lab: Lab): Promise<Hosts> {
+  const first = await addHost(lab, 1)
   // The switch shares the cores, and a real one would cost the hosts nothing.
   const settings = ['iptables', 'ip6tables'].map((each) => `net.bridge.bridge-nf-call-${each}=0`)
-  await runInNamespace(hosts.first.switch, 'sysctl', '-qw', ...settings)
-  return hosts
+  await runInNamespace(first.switch, 'sysctl', '-qw', ...settings)
+  return { first, near: await addHost(lab, 1), far: await addHost(lab, 2) }
+}
+
+async function addHost(lab: Lab, lan: number): Promise<LabHost> {
+  const host = await lab.addHost()
+  await lab.moveToLan(host, lan)
+  await addDockerRules(host.namespace)
+  return host
 }
 
 /** Resolves once the hosts on the LAN route directly, and the third is reached through the tunnel. */
@@ -68,9 +83,46 @@ export async function startAgents(
   }
 }
 
-export async function stopAgents(hosts: Hosts): Promise<void> {
-  await Promise.all(Object.values(hosts).map((host) => host.stopAgent()))
-  for (const host of Object.values(hosts)) host.logLines.length = 0
+export async function stopAgents({ hosts }: Lab): Promise<void> {
+  await Promise.all(hosts.map((host) => host.stopAgent()))
+  for (const host of hosts) host.logLines.length = 0
+}
+
+/** From five nodes on, the kernel also records which paths carry traffic. */
+export async function growToFiveNodes(
+  lab: Lab,
+  { first, near }: Hosts,
+  program: string,
+): Promise<void> {
+  for (const host of [await addHost(lab, 1), await addHost(lab, 1)])
+    await host.startAgent(['--seed', await eth0AddressIn(first), ...flagsOfUp], program)
+  for (const host of [first, near]) await waitForTables(host, ['paths'])
+}
+
+/** The two hosts on the LAN encrypt between them and keep their tunnel to the third, so they have every table. */
+export async function switchAllFeaturesOn({ first, near }: Hosts, program: string): Promise<void> {
+  const flags = [...flagsOfUp, '--fast-path', '--isolate', 'projects', '--encrypt', 'on']
+  for (const host of [first, near]) {
+    await host.stopAgent()
+    await host.startAgent(flags, program)
+    await waitForTables(host, ['policy'])
+  }
+  const runtime = new CniRuntime(first)
+  const namespace = `${first.namespace}-service`
+  await runtime.install()
+  await addNamespace(namespace)
+  const args = 'IgnoreUnknown=1;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web;starling.address=auto'
+  await runtime.add({ id: 'web', ifname: 'eth0', netns: `/run/netns/${namespace}`, args })
+  for (const host of [first, near])
+    await waitForTables(host, ['dns', 'encrypt', 'fast', 'paths', 'services', 'tunnel'])
+}
+
+function waitForTables({ namespace }: LabHost, parts: readonly string[]): Promise<unknown> {
+  const hasAll = async () => {
+    const listing = await runInNamespace(namespace, 'nft', 'list tables')
+    return parts.every((part) => listing.includes(`starling-${part}`))
+  }
+  return until(`${namespace} has the tables of ${parts.join(', ')}`, hasAll, patienceMs, slowly)
 }
 
 export const addContainers = async (hosts: Hosts): Promise<ByHost<DualStackContainer>> => ({
@@ -80,8 +132,8 @@ export const addContainers = async (hosts: Hosts): Promise<ByHost<DualStackConta
 })
 
 /** Stops the agents and their children until disposal, so that their own work stays out of a measurement. */
-export async function freezeAgents(hosts: Hosts): Promise<Disposable> {
-  const byHost = await Promise.all(Object.values(hosts).map(({ namespace }) => pidsIn(namespace)))
+export async function freezeAgents({ hosts }: Lab): Promise<Disposable> {
+  const byHost = await Promise.all(hosts.map(({ namespace }) => pidsIn(namespace)))
   const signalAll = (signal: NodeJS.Signals): void => {
     for (const pid of byHost.flat()) kill(pid, signal)
   }
@@ -90,12 +142,12 @@ export async function freezeAgents(hosts: Hosts): Promise<Disposable> {
 }
 
 /** Like `freezeAgents`, at a moment when each host's flowtable has all its devices. */
-export function freezeAgentsWithFlowtables(hosts: Hosts): Promise<Disposable> {
+export function freezeAgentsWithFlowtables(lab: Lab, hosts: Hosts): Promise<Disposable> {
   const areReady = async () =>
     (await Promise.all(Object.values(hosts).map(hasFlowtable))).every(Boolean)
   const attempt = async (): Promise<Disposable | undefined> => {
     if (!(await areReady())) return undefined
-    const frozen = await freezeAgents(hosts)
+    const frozen = await freezeAgents(lab)
     // An agent may have been rewriting its table.
     if (await areReady()) return frozen
     frozen[Symbol.dispose]()

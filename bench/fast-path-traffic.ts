@@ -1,4 +1,4 @@
-/** Measures a small packet's cost on this kernel: by Swarm's data path alone, then beside starling without and with its fast path. */
+/** Measures a small packet's cost on hosts with starling, in turns with equal hosts on which no agent has ever run. */
 
 import { Lab } from '../simulations/lab/lab.ts'
 import { type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
@@ -6,15 +6,20 @@ import { countForwarded, type DualStackContainer, families } from './docker-stan
 import {
   addContainers,
   addHosts,
+  addLans,
   freezeAgents,
   freezeAgentsWithFlowtables,
+  growToFiveNodes,
   type Hosts,
   startAgents,
   stopAgents,
+  switchAllFeaturesOn,
 } from './fast-path-hosts.ts'
 import { buildOverlay } from './overlay.ts'
 import {
   type ByHost,
+  endpointOf,
+  type Load,
   packetsPerTurn,
   packetTimesUs,
   paths,
@@ -32,15 +37,24 @@ export interface Clock {
   readonly repetitions: Repetitions
 }
 
-type Containers = ByHost<DualStackContainer>
+interface Stage {
+  readonly clock: Clock
+  readonly hosts: Hosts
+  /** The hosts without starling, which carry Swarm's path. */
+  readonly bare: Hosts
+  readonly starling: ByHost<DualStackContainer>
+  readonly swarm: ByHost<DualStackContainer>
+}
 
+const loads = ['tcp', 'udp'] as const
 const cases = paths.flatMap((path) =>
-  families.flatMap((family) => (['tcp', 'udp'] as const).map((load) => ({ path, family, load }))),
+  families.flatMap((family) => loads.map((load) => ({ path, family, load }))),
 )
 
 type Case = (typeof cases)[number]
 
-const ratioMinByPath = { near: 1.7, far: 1.05 }
+const ratioMinByPath = { near: 1.65, far: 1.07 }
+const loopbackPercentMax = 9
 
 export async function measureTraffic(
   clock: Clock,
@@ -49,41 +63,43 @@ export async function measureTraffic(
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()
+    await addLans(lab)
     const hosts = await addHosts(lab)
-    const swarm = await buildOverlay(hosts)
+    const bare = await addHosts(lab)
+    const swarm = await buildOverlay(bare)
     const figures: Figure[] = []
-
-    // Swarm's outer packets pass starling's tables and hooks too. These figures show how much that costs Swarm.
-    print("Swarm's path, before any agent runs")
-    for (const each of cases) {
-      const [samples = []] = await sample(each, [swarm], clock)
-      figures.push(figure(nameOf(each, clock, "Swarm's path alone"), clock.unit, samples))
-    }
-
-    print('starling without the fast path')
-    await startAgents(hosts, program, [])
-    const starling = await addContainers(hosts)
-    const compare = async (each: Case, condition: string, ratioMin?: number): Promise<Figure> => {
-      const [ours = [], theirs = []] = await sample(each, [starling, swarm], clock)
-      return figure(nameOf(each, clock, condition), clock.unit, ours, {
-        against: { what: "Swarm's path", samples: theirs },
-        ...(ratioMin && { goal: { ratioMin } }),
-      })
-    }
-    {
-      using _ = await freezeAgents(hosts)
-      for (const each of cases) figures.push(await compare(each, 'no fast path'))
-    }
-    await stopAgents(hosts)
 
     print('starling with the fast path')
     await startAgents(hosts, program, ['--fast-path'])
-    using _ = await freezeAgentsWithFlowtables(hosts)
-    for (const each of cases) {
-      const measure = () => compare(each, 'fast path', ratioMinByPath[each.path.to])
-      figures.push(await requireOffload(hosts, each, clock, measure))
+    const stage = { clock, hosts, bare, swarm, starling: await addContainers(hosts) }
+    {
+      using _ = await freezeAgentsWithFlowtables(lab, hosts)
+      for (const each of cases) {
+        const measure = () => compare(stage, each, 'fast path', ratioMinByPath[each.path.to])
+        figures.push(...(await requireOffload(stage, each, measure)))
+      }
+      figures.push(...(await tollsOf(stage, 'fast path', loopbackPercentMax)))
     }
-    return figures
+    await stopAgents(lab)
+
+    print('starling without the fast path')
+    await startAgents(hosts, program, [])
+    {
+      using _ = await freezeAgents(lab)
+      for (const each of cases) figures.push(...(await compare(stage, each, 'no fast path')))
+      figures.push(...(await tollsOf(stage, 'no fast path', loopbackPercentMax)))
+    }
+    print('the same among five nodes')
+    await growToFiveNodes(lab, hosts, program)
+    {
+      using _ = await freezeAgents(lab)
+      figures.push(...(await tollsOf(stage, 'no fast path, five nodes', loopbackPercentMax)))
+    }
+
+    print('starling with all features')
+    await switchAllFeaturesOn(hosts, program)
+    using _ = await freezeAgents(lab)
+    return [...figures, ...(await tollsOf(stage, 'all features'))]
   } catch (error) {
     for (const host of lab.hosts) console.error(host.logTail())
     throw error
@@ -95,18 +111,58 @@ export async function measureTraffic(
 const describe = ({ path, family, load }: Case): string =>
   `${load.toUpperCase()} over IPv${family} ${path.text}`
 
-const nameOf = (each: Case, { quantity }: Clock, condition: string): string =>
-  `${quantity}, ${describe(each)}, ${condition}`
+async function compare(
+  { clock, bare, starling, swarm }: Stage,
+  each: Case,
+  condition: string,
+  ratioMin?: number,
+): Promise<Figure[]> {
+  const { path, family, load } = each
+  const ways = [
+    ...[starling, swarm].map((all) => ({ from: all.first[family], to: all[path.to][family] })),
+    { from: await endpointOf(bare.first, family), to: await endpointOf(bare[path.to], family) },
+  ]
+  const [ours = [], theirs = [], native = []] = await sample(load, ways, clock)
+  return [
+    figure(`${clock.quantity}, ${describe(each)}, ${condition}`, clock.unit, ours, {
+      against: { what: "Swarm's path", samples: theirs },
+      ...(ratioMin && { goal: { ratioMin } }),
+    }),
+    figure('  the same', clock.unit, ours, { against: { what: 'host to host', samples: native } }),
+  ]
+}
 
-/** Returns the samples of each network, which take turns. */
+/** Returns how much more the hosts' own packets cost than those of the hosts without starling. */
+async function tollsOf(
+  { clock, hosts, bare }: Stage,
+  condition: string,
+  medianMax?: number,
+): Promise<Figure[]> {
+  const figures: Figure[] = []
+  for (const place of ['on loopback', 'from host to host']) {
+    const wayOn = async ({ first, near }: Hosts): Promise<Way> => {
+      const from = await endpointOf(first)
+      const loopback = { ...from, address: '127.0.0.1' }
+      return { from, to: place === 'on loopback' ? loopback : await endpointOf(near) }
+    }
+    const ways = [await wayOn(hosts), await wayOn(bare)]
+    for (const load of loads) {
+      const [ours = [], theirs = []] = await sample(load, ways, clock)
+      const percents = ours.map((cost, at) => 100 * (cost / (theirs[at] ?? Number.NaN) - 1))
+      const hasGoal = medianMax !== undefined && load === 'tcp' && place === 'on loopback'
+      const what = `extra cost of ${load.toUpperCase()} ${place}, ${condition}`
+      figures.push(figure(what, '%', percents, hasGoal ? { goal: { medianMax } } : {}))
+    }
+  }
+  return figures
+}
+
+/** Returns the samples of each way. The ways take turns. */
 async function sample(
-  { path, family, load }: Case,
-  networks: readonly Containers[],
+  load: Load,
+  ways: readonly Way[],
   { repetitions, unitsPerUs }: Clock,
 ): Promise<number[][]> {
-  const ways = networks.map(
-    (containers): Way => ({ from: containers.first[family], to: containers[path.to][family] }),
-  )
   const timesUs = await packetTimesUs(load, ways, repetitions)
   return timesUs.map((samples) => samples.map((timeUs) => timeUs * unitsPerUs))
 }
@@ -116,11 +172,11 @@ async function sample(
  * prove less: a connection has it even if only one direction finds the flowtable.
  */
 async function requireOffload(
-  hosts: Hosts,
+  { hosts, clock }: Stage,
   each: Case,
-  { repetitions: { rounds, turns } }: Clock,
-  measure: () => Promise<Figure>,
-): Promise<Figure> {
+  measure: () => Promise<Figure[]>,
+): Promise<Figure[]> {
+  const { rounds, turns } = clock.repetitions
   const ends = [hosts.first, hosts[each.path.to]]
   const count = () =>
     Promise.all(ends.map(({ namespace }) => countForwarded(namespace, each.family)))

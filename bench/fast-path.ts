@@ -42,7 +42,7 @@ async function measure(clock: Clock, method: string, options: BenchmarkOptions):
     figures: await measureTraffic({ ...clock, repetitions }, options),
     notes: [
       `${method}, on Linux ${release()}`,
-      `requests and answers of ${packetBytes} bytes; Swarm's path is built by hand on the same hosts`,
+      `requests and answers of ${packetBytes} bytes; Swarm's path is built by hand on hosts without starling`,
     ],
   }
 }

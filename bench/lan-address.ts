@@ -21,8 +21,8 @@ const ours = '10.0.1.200'
 const theirs = '10.0.1.201'
 const calmMs = 8_000
 
-/** The last host is the client. */
-export async function measureMoves({ hosts: all }: Cluster, rounds: number): Promise<Report> {
+/** The last host is the client. keepalived gets hosts of its own. */
+export async function measureMoves({ lab, hosts: all }: Cluster, rounds: number): Promise<Report> {
   const hosts = all.slice(0, -1)
   const client = all.at(-1) as LabHost
   const hasKeepalived = isThere('keepalived')
@@ -30,11 +30,13 @@ export async function measureMoves({ hosts: all }: Cluster, rounds: number): Pro
   const stops = new Map<LabHost, () => Promise<unknown>>()
   await Promise.all(hosts.map(wellOff))
   for (const host of hosts) stops.set(host, await startContainer(host))
-  const daemons = hasKeepalived ? await Promise.all(hosts.map(startKeepalived)) : []
+  const bare: LabHost[] = []
+  while (hasKeepalived && bare.length < hosts.length) bare.push(await lab.addHost())
+  const daemons = await Promise.all(bare.map(startKeepalived))
   const holderOf = (address: string) =>
     until(`one host has ${address}`, async () => {
-      const lists = await Promise.all(hosts.map((host) => host.ip('address show dev eth0')))
-      const holders = hosts.filter((_, at) => lists[at]?.includes(` ${address}/`))
+      const lists = await Promise.all(lab.hosts.map((host) => host.ip('address show dev eth0')))
+      const holders = lab.hosts.filter((_, at) => lists[at]?.includes(` ${address}/`))
       return holders.length === 1 && holders[0]
     })
   const cut = async (address: string): Promise<number> => {

@@ -3,6 +3,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Container } from '../simulations/lab/container.ts'
 import { dnsperf, startAgentWithDns, startDnsmasq } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
@@ -80,23 +81,33 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
     const named = await rssAfter(() => startAgentWithDns(host, options, program))
     addedMb.push(named - plain)
   }
-  return { addedMb, rates: await measureRates(host, known, quick) }
+  return {
+    addedMb,
+    rates: await measureRates({ host, bare: await cluster.lab.addHost() }, known, quick),
+  }
 }
 
 /** Nobody can dial such a host, so it never counts as down. */
 const unwatched = { addresses: [] }
 
-async function measureRates(host: LabHost, known: number, quick: boolean) {
+/** dnsmasq runs on `bare`, where its packets meet none of our rules. */
+async function measureRates(
+  { host, bare }: Record<'host' | 'bare', LabHost>,
+  known: number,
+  quick: boolean,
+) {
   const gateway = await gatewayOf(host)
   const at = (last: number) => gateway.replace(/1$/, `${last}`)
   const container = await host.addContainer(`${at(9)}/24`, gateway)
-  await host.ip(`address add ${at(2)}/24 dev starling0`)
+  await bare.ip('link add starling0 up type bridge')
+  await bare.ip(`address add ${at(2)}/24 dev starling0`)
+  const theirClient = await bare.addContainer(`${at(9)}/24`, at(2))
   const all = Array.from({ length: known }, (_, index) => containersOf(index)).flat()
   const hostsFile = join(host.directory, 'hosts')
   const file = join(host.directory, 'queries')
   const lines = all.map(({ address, name }) => `${address} ${name}.starling.internal\n`)
   await writeFile(hostsFile, lines.join(''))
-  await using _ = await startDnsmasq(host, at(2), [
+  await using _ = await startDnsmasq(bare, at(2), [
     ...[`--listen-address=${at(2)}`, '--bind-interfaces', `--addn-hosts=${hostsFile}`],
   ])
   const rates = []
@@ -104,16 +115,16 @@ async function measureRates(host: LabHost, known: number, quick: boolean) {
     // A prime step spreads the queries over all hosts.
     const chosen = Array.from({ length: asked }, (_, step) => all[(step * 7_919) % all.length])
     await writeFile(file, chosen.map((each) => `${each?.name}.starling.internal A\n`).join(''))
-    const rate = async (server: string): Promise<number> => {
-      const found = await dnsperf(container, server, { file, seconds: quick ? 1 : 5, open: 100 })
+    const rate = async (client: Container, server: string): Promise<number> => {
+      const found = await dnsperf(client, server, { file, seconds: quick ? 1 : 5, open: 100 })
       if (found.answered < 0.99 * found.sent) throw new Error(`${server} does not know the names`)
       return found.perSecond
     }
     const ours: number[] = []
     const theirs: number[] = []
     for (let round = 0; round < (quick ? 1 : 3); round += 1) {
-      ours.push(await rate(gateway))
-      theirs.push(await rate(at(2)))
+      ours.push(await rate(container, gateway))
+      theirs.push(await rate(theirClient, at(2)))
     }
     rates.push({ asked, ours, theirs })
   }

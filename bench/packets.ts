@@ -1,6 +1,7 @@
-/** Runs packets.c, which measures the CPU time of a small packet's whole way between two containers. */
+/** Runs packets.c, which measures the CPU time of a small packet's whole way between two network namespaces. */
 
 import { compileCProgram } from '../simulations/lab/compiler.ts'
+import { ip } from '../simulations/lab/iproute.ts'
 import { run } from '../simulations/lab/programs.ts'
 
 /** `burst` sends UDP in one direction. The others exchange requests and answers. */
@@ -36,6 +37,15 @@ export const paths = [
   { to: 'near', text: 'on one LAN' },
   { to: 'far', text: 'across a router' },
 ] as const
+
+export async function endpointOf(
+  { namespace }: { readonly namespace: string },
+  family: 4 | 6 = 4,
+): Promise<Endpoint> {
+  const listing = await ip(`-n ${namespace} -${family} address show dev eth0 scope global`)
+  const [, address = ''] = /inet6? ([^/]+)/.exec(listing) ?? []
+  return { address, namespaceFile: `/run/netns/${namespace}` }
+}
 
 export const compilePackets = (): string => compileCProgram(new URL('./packets.c', import.meta.url))
 

@@ -213,15 +213,14 @@ export async function measureRates<Way extends string>(
   await nft(
     'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }',
   )
+  const tables = (await nft('list tables')).match(/^table \S+ starling.*/gm) ?? []
   const named = Object.entries<Place>(clients)
   const ways = [...named, ['bare', named[0]?.[1] ?? server] as const]
   const rates = Object.fromEntries(ways.map(([way]) => [way, [] as number[]]))
   for (let round = 0; round < (quick ? 1 : 41); round += 1) {
     for (const [way, client] of round % 2 ? ways : ways.toReversed()) {
       const flags = way === 'bare' ? '{ flags dormant; }' : ''
-      await nft(
-        `add table inet starling-policy ${flags}; add table bridge starling-policy ${flags}`,
-      )
+      await nft(tables.map((table) => `add ${table} ${flags}`).join('; '))
       rates[way]?.push(await throughput(client, server, quick ? 10 : 800))
     }
   }

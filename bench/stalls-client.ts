@@ -8,13 +8,20 @@
  */
 
 import { execFile } from 'node:child_process'
-import { Resolver } from 'node:dns/promises'
+import { createSocket } from 'node:dgram'
+import { EventEmitter, once } from 'node:events'
 import { promisify } from 'node:util'
+import dnsPacket from 'dns-packet'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 
 const [kind, target = '', ...words] = process.argv.slice(2)
-const resolver = new Resolver()
-if (kind === 'lookup') resolver.setServers([target])
+/** As glibc's. Node's resolver would repeat each query after 250 ms, and so multiply the rate during a stall. */
+const lookupTimeoutMs = 5_000
+const responses = new EventEmitter().setMaxListeners(0)
+const socket = createSocket('udp4', (bytes) => {
+  const { id, answers = [] } = dnsPacket.decode(bytes)
+  if (answers.length > 0) responses.emit(`${id}`)
+})
 let count = 0
 
 setInterval(kind === 'lookup' ? lookUp : add, kind === 'lookup' ? 5 : 40)
@@ -22,7 +29,12 @@ console.log('ready')
 process.stdin.resume().on('end', () => process.exit())
 
 function lookUp(): Promise<void> {
-  return timed(() => resolver.resolve4(words[count % words.length] ?? ''))
+  const id = count % 65_536
+  const questions = [{ type: 'A' as const, name: words[count % words.length] ?? '' }]
+  return timed(() => {
+    socket.send(dnsPacket.encode({ type: 'query', id, questions }), 53, target)
+    return once(responses, `${id}`, { signal: AbortSignal.timeout(lookupTimeoutMs) })
+  })
 }
 
 async function add(): Promise<void> {

@@ -5,7 +5,7 @@ import { Lab } from '../simulations/lab/lab.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { buildOverlay } from './overlay.ts'
 import { packetTimesUs, paths } from './packets.ts'
-import { bootHosts, connect, startContainers } from './swarm-hosts.ts'
+import { bootHosts, endpointsOf, startContainers } from './swarm-hosts.ts'
 import { namesKnown } from './swarm-names.ts'
 
 /** A slower copy would flatter starling. */
@@ -18,13 +18,12 @@ export const swarmByHand: Benchmark = async ({ quick, print }) => {
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()
-    print('three hosts boot, and join both networks')
+    print('six hosts boot')
     await using hosts = await bootHosts(lab)
-    await connect(hosts)
-    const starling = await startContainers(hosts, 'starling')
-    const swarm = await startContainers(hosts, 'swarm')
+    const { starling, swarm } = await startContainers(hosts)
     await namesKnown({ starling, swarm })
-    const { first, near, far } = hosts
+    const { first, near, far } = hosts.swarm
+    const bare = await endpointsOf(hosts.swarm)
     const copy = await buildOverlay({ first: first.host, near: near.host, far: far.host })
     print(`traffic, ${repetitions.rounds} rounds in turns`)
     const figures: Figure[] = []
@@ -33,14 +32,20 @@ export const swarmByHand: Benchmark = async ({ quick, print }) => {
         { from: swarm.first, to: swarm[to] },
         { from: copy.first[4], to: copy[to][4] },
         { from: starling.first, to: starling[to] },
+        { from: bare.first, to: bare[to] },
       ]
       for (const load of ['tcp', 'udp'] as const) {
-        const [real = [], byHand = [], ours = []] = await packetTimesUs(load, ways, repetitions)
+        const [real = [], byHand = [], ours = [], native = []] = await packetTimesUs(
+          load,
+          ways,
+          repetitions,
+        )
         const what = `CPU time of 1,000 ${load.toUpperCase()} packets ${text}`
         const against = { what: 'Swarm', samples: real }
         figures.push(
           figure(`${what}, overlay by hand`, 'ms', byHand, { against, goal }),
           figure(`${what}, starling`, 'ms', ours, { against }),
+          figure(`${what}, host to host`, 'ms', native, { against }),
         )
       }
     }

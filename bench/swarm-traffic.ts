@@ -1,18 +1,23 @@
-/** Measures traffic between the containers of starling and between those of Swarm, in turns. */
+/** Measures traffic between the containers of starling, between those of Swarm and between Swarm's hosts, in turns. */
 
 import { until } from '../simulations/lab/poll.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Figure, figure } from './benchmark.ts'
-import { packetBytes, packetTimesUs, paths } from './packets.ts'
 import {
-  type ByNetwork,
-  type Containers,
-  inside,
-  networks,
-  type RunningContainer,
-} from './swarm-hosts.ts'
+  type ByHost,
+  type Endpoint,
+  packetBytes,
+  packetTimesUs,
+  paths,
+  type Way,
+} from './packets.ts'
+import { inside, networks } from './swarm-hosts.ts'
 
-export interface Rounds {
+const contestants = [...networks, 'hosts'] as const
+
+type ByContestant<T> = Readonly<Record<(typeof contestants)[number], T>>
+
+interface Rounds {
   readonly rounds: number
   /** How long one connection sends. */
   readonly seconds: number
@@ -35,51 +40,57 @@ const loads = [
 ] as const
 
 export async function rates(
-  containers: ByNetwork<Containers>,
+  ends: ByContestant<ByHost<Endpoint>>,
   { rounds, seconds }: Rounds,
 ): Promise<Figure[]> {
+  const noSamples = (): ByContestant<number[]> => ({ starling: [], swarm: [], hosts: [] })
   const series = loads.flatMap((load) =>
-    paths.map((path) => ({ load, path, starling: [] as number[], swarm: [] as number[] })),
+    paths.map((path) => ({ load, path, samples: noSamples() })),
   )
   for (let round = 0; round < rounds; round += 1) {
-    for (const each of series) {
-      for (const network of round % 2 ? networks : networks.toReversed()) {
-        const { first, [each.path.to]: to } = containers[network]
-        const options = ['--time', `${seconds}`, ...each.load.options]
-        const received = await iperf({ from: first, to }, options)
-        each[network].push(received.bytes / each.load.unitBytes / received.seconds)
+    for (const { load, path, samples } of series) {
+      for (const contestant of round % 2 ? contestants : contestants.toReversed()) {
+        const { first: from, [path.to]: to } = ends[contestant]
+        const received = await iperf({ from, to }, ['--time', `${seconds}`, ...load.options])
+        samples[contestant].push(received.bytes / load.unitBytes / received.seconds)
       }
     }
   }
-  return series.map(({ load, path, starling, swarm }) =>
-    figure(`${load.text} ${path.text}`, '/s', starling, {
-      against: { what: 'Swarm', samples: swarm },
-      goal: { ratioMin: load.ratioMin[path.to] },
-    }),
+  return series.flatMap(({ load, path, samples }) =>
+    figuresOf(`${load.text} ${path.text}`, '/s', samples, load.ratioMin[path.to]),
   )
 }
 
-/** Rates vary with the machine's load, whereas the ratio of these times does not. `condition` ends each name. */
+/** Rates vary with the machine's load, whereas the ratio of these times does not. */
 export async function cpuTimes(
-  containers: ByNetwork<Containers>,
+  ends: ByContestant<ByHost<Endpoint>>,
   { rounds }: Rounds,
-  condition = '',
 ): Promise<Figure[]> {
-  const ways = paths.flatMap(({ to }) =>
-    networks.map((network) => ({ from: containers[network].first, to: containers[network][to] })),
-  )
-  const samples = await packetTimesUs('burst', ways, { rounds, turns: 200 })
-  return paths.map(({ text }, at) =>
-    figure(`CPU time of 1,000 such packets ${text}${condition}`, 'ms', samples[2 * at] ?? [], {
-      against: { what: 'Swarm', samples: samples[2 * at + 1] ?? [] },
-    }),
-  )
+  const figures: Figure[] = []
+  for (const { to, text } of paths) {
+    const ways = contestants.map((each) => ({ from: ends[each].first, to: ends[each][to] }))
+    const samples = await packetTimesUs('burst', ways, { rounds, turns: 200 })
+    const [starling = [], swarm = [], hosts = []] = samples
+    const what = `CPU time of 1,000 such packets ${text}`
+    figures.push(...figuresOf(what, 'ms', { starling, swarm, hosts }))
+  }
+  return figures
 }
 
-async function iperf(
-  { from, to }: { from: RunningContainer; to: RunningContainer },
-  options: readonly string[],
-): Promise<Received> {
+const figuresOf = (
+  what: string,
+  unit: Figure['unit'],
+  { starling, swarm, hosts }: ByContestant<readonly number[]>,
+  ratioMin?: number,
+): Figure[] => [
+  figure(what, unit, starling, {
+    against: { what: 'Swarm', samples: swarm },
+    ...(ratioMin && { goal: { ratioMin } }),
+  }),
+  figure('  the same', unit, starling, { against: { what: 'host to host', samples: hosts } }),
+]
+
+async function iperf({ from, to }: Way, options: readonly string[]): Promise<Received> {
   const limit = { timeoutMs: 60_000 }
   const send = async (): Promise<string> => {
     await until('iperf3 listens', async () =>

@@ -1,4 +1,4 @@
-/** Compares starling, as `starling up` leaves it, with Swarm's attachable overlay on the same three hosts. */
+/** Compares starling, as `starling up` leaves it, with Swarm's attachable overlay on three equal hosts. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
@@ -10,15 +10,15 @@ import {
   type ByNetwork,
   bootHosts,
   type Containers,
-  connect,
+  endpointsOf,
   type Hosts,
   type Network,
   networks,
   runLine,
   startContainers,
 } from './swarm-hosts.ts'
-import { answered, namesKnown } from './swarm-names.ts'
-import { cpuTimes, type Rounds, rates } from './swarm-traffic.ts'
+import { answered, namesKnown, timeNewNames } from './swarm-names.ts'
+import { cpuTimes, rates } from './swarm-traffic.ts'
 
 export const swarm: Benchmark = async (options) => {
   const { quick, print } = options
@@ -28,19 +28,16 @@ export const swarm: Benchmark = async (options) => {
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()
-    print('three hosts boot, and join both networks')
+    print('six hosts boot')
     await using hosts = await bootHosts(lab)
-    await connect(hosts)
-    const containers = {
-      starling: await startContainers(hosts, 'starling'),
-      swarm: await startContainers(hosts, 'swarm'),
-    }
+    const containers = await startContainers(hosts)
     await namesKnown(containers)
-    print(`traffic, ${sizes.rounds} rounds in turns`)
+    print(`traffic and new containers, ${sizes.rounds} rounds in turns`)
+    const ends = { ...containers, hosts: await endpointsOf(hosts.swarm) }
     const figures = [
-      ...(await rates(containers, sizes)),
-      ...(await cpuTimes(containers, sizes)),
-      ...(await withoutTables(hosts, containers, sizes)),
+      ...(await rates(ends, sizes)),
+      ...(await cpuTimes(ends, sizes)),
+      ...(await timeNewNames(hosts, containers, sizes.rounds)),
     ]
     print('one host falls silent, and then two')
     figures.push(await silence(hosts, containers, options))
@@ -50,33 +47,19 @@ export const swarm: Benchmark = async (options) => {
   }
 }
 
-/** Shows the most that any change of starling's rules could gain. The agents write the tables again at their start. */
-async function withoutTables(
-  { first, near, far }: Hosts,
-  containers: ByNetwork<Containers>,
-  sizes: Rounds,
-): Promise<Figure[]> {
-  const onAll = (script: string) => Promise.all([first, near, far].map((host) => host.sh(script)))
-  await onAll('systemctl stop starling')
-  await onAll(`nft list tables | grep ' starling' | sed 's/^/delete /' | nft -f -`)
-  const figures = await cpuTimes(containers, sizes, ", without starling's tables")
-  await onAll('systemctl start starling')
-  await allAreWell(first)
-  return figures
-}
-
-/** Both networks lose the same host at the same moment. */
+/** Both networks lose a host at the same moment. */
 async function silence(
-  { first, near }: Hosts,
+  hosts: ByNetwork<Hosts>,
   containers: ByNetwork<Containers>,
   { quick, print }: BenchmarkOptions,
 ): Promise<Figure> {
   const rounds = quick ? 1 : 5
+  const victims = networks.map((network) => hosts[network].near.host)
   const takenMs = { starling: [] as number[], swarm: [] as number[] }
   for (let round = 0; round < rounds; round += 1) {
-    // Both networks get time to settle after the restart or the last fault.
+    // Both networks get time to settle after the last fault.
     if (!quick) await sleep(15_000)
-    await near.host.disconnect()
+    await Promise.all(victims.map((host) => host.disconnect()))
     const fromMs = performance.now()
     const watch = async (network: Network): Promise<void> => {
       await answered(containers[network], 'near', 'NXDOMAIN')
@@ -84,22 +67,23 @@ async function silence(
     }
     await Promise.all(networks.map(watch))
     print(networks.map((each) => `${each} ${takenMs[each].at(-1)?.toFixed(0)} ms`).join(', '))
-    await near.host.reconnect('br1')
+    await Promise.all(victims.map((host) => host.reconnect('br1')))
     await namesKnown(containers)
-    await allAreWell(first)
+    await allAreWell(hosts.starling.first)
   }
   return figure("a silent host's names go", 'ms', takenMs.starling, {
     against: { what: 'Swarm', samples: takenMs.swarm },
   })
 }
 
-async function startsAlone({ first, near, far }: Hosts, waitMs: number): Promise<string[]> {
-  await Promise.all([near, far].map(({ host }) => host.disconnect()))
+async function startsAlone(hosts: ByNetwork<Hosts>, waitMs: number): Promise<string[]> {
+  const victims = networks.flatMap((network) => [hosts[network].near, hosts[network].far])
+  await Promise.all(victims.map(({ host }) => host.disconnect()))
   await sleep(waitMs)
   const notes: string[] = []
   for (const network of networks) {
     const line = `timeout 40 ${runLine(network, `${network}-alone`)}`
-    const { exitCode, stderr } = await first.tryScript(line)
+    const { exitCode, stderr } = await hosts[network].first.tryScript(line)
     const outcome = exitCode === 0 ? 'starts' : `does not start: ${stderr.trim() || 'no answer'}`
     notes.push(`with two of three hosts lost, a container on the network ${network} ${outcome}`)
   }

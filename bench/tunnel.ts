@@ -90,9 +90,12 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
     if (kind.others) await addOthers(lab, ends, kind.others)
     const rates = { ours: [] as number[], hand: [] as number[] }
     const trips = { ours: [] as number[], hand: [] as number[] }
+    const place = ({ host, address }: End) => ({ namespace: host.namespace, address })
+    const native: number[] = []
     for (const [from, to] of Object.values(pairs))
       await until('packets pass', async () => (await from.ping(to, 1)).received === 1)
     for (let round = 0; round < rounds; round += 1) {
+      native.push(await throughput(place(bare[0]), place(bare[1]), megabytes))
       for (const way of round % 2 ? (['ours', 'hand'] as const) : (['hand', 'ours'] as const)) {
         const [from, to] = pairs[way]
         rates[way].push(await throughput(from, to, megabytes))
@@ -108,6 +111,9 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
     return {
       figures: [
         figure(`megabytes through ${kind.name}`, '/s', rates.ours, beside(rates.hand)),
+        figure('  the same', '/s', rates.ours, {
+          against: { what: 'host to host', samples: native },
+        }),
         figure(`round trip through ${kind.name}`, 'ms', trips.ours, beside(trips.hand)),
       ],
       notes: encryption?.userspace

@@ -8,7 +8,7 @@ import { spawn } from 'node:child_process'
 import { describe, it } from 'node:test'
 import type { Report } from '../bench/benchmark.ts'
 import { countForwarded, families } from '../bench/docker-stand-in.ts'
-import { addHosts } from '../bench/fast-path-hosts.ts'
+import { addHosts, addLans } from '../bench/fast-path-hosts.ts'
 import { buildOverlay } from '../bench/overlay.ts'
 import { packetTimesUs, paths } from '../bench/packets.ts'
 import { latestReleaseCommit } from '../simulations/chaos/earlier-version.ts'
@@ -32,6 +32,7 @@ const figureCounts: ReadonlyMap<string, number> = new Map([
   ['join', 7],
   ['scale', 14],
   ['crowd', 4],
+  ['overlaps', 8],
 ])
 
 /** The figures that count what should not happen. Only these may be zero. */
@@ -78,6 +79,7 @@ describe('npm run bench', { concurrency: 2 }, () => {
   // The whole of `fast-path` takes minutes on a kernel without flowtables.
   it("times each load on the copy of Swarm's overlay, which the hosts do not forward", () =>
     withLab('overlay-copy', async (lab) => {
+      await addLans(lab)
       const hosts = await addHosts(lab)
       const containers = await buildOverlay(hosts)
       for (const family of families) {
