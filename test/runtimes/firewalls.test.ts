@@ -180,7 +180,8 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
         [sites[0], h1],
         [sites[1], h2],
       ] as const) {
-        const { gateway } = JSON.parse(await host.sh('starling status --json')).claims[0]
+        // Records still change for some seconds after a restart, and status fails until the peer has each change.
+        const { gateway } = JSON.parse(await eventually(host, 'starling status --json')).claims[0]
         const lookUps = await Promise.all(
           [web1, web2].map((name) => dig(site.stranger, gateway, name)),
         )
