@@ -60,7 +60,7 @@ interface SettingSpec extends SettingHelpText {
   readonly about: string
   /** The trade-offs of changing the value. */
   readonly tradeOffs?: string
-  /** What `starling up` and `starling set` print when they switch the setting on. */
+  /** A warning that `starling up` and `starling set` print when they switch the setting on. */
   readonly warningIfOn?: string
   /** Set if the flag may be given without a value, which means true. */
   readonly isSwitch?: true

@@ -199,7 +199,12 @@ export class PeerLinks {
     lane.hasReceived = true
     if (this.#heartbeats.handleFrame(link, lane, frame)) return
     // Several peers may send the same thousands of entries. The next comparison brings those that are still missing.
-    if (frame.length > syncLimits.targetBytes / 2 && this.#deps.inbox.isFloodedBy(peer)) return
+    if (
+      frame.length > syncLimits.targetBytes / 2 &&
+      !this.#deps.isJoining() &&
+      this.#deps.inbox.isFloodedBy(peer)
+    )
+      return
     const source = {
       link,
       connection: lane,

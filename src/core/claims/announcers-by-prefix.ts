@@ -13,7 +13,7 @@ export interface AnnouncedPrefix {
 
 export class AnnouncersByPrefix {
   readonly #announced = new PrefixTrie<AnnouncedPrefix>()
-  /** The prefixes whose lowest announcer has changed. Only that one can override the prefixes inside. */
+  /** Prefixes where the announcer with the lowest id has changed. It decides if nested ones are routed. */
   #changedEnclosers: PrefixTrie<Prefix> | undefined
   #walk: Iterator<Prefix> | undefined
 
