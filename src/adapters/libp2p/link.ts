@@ -15,6 +15,8 @@ export interface PeerLink {
    */
   replyConnection: PeerConnection | undefined
   readonly openedAt: Millis
+  /** When this node last began to compare its records with the peer's. */
+  comparedAt: Millis
   /**
    * Resolves with undefined once the peer has proved that it belongs to this cluster. If the peer is disconnected
    * first, resolves with the reason.

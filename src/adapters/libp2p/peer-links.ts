@@ -29,6 +29,8 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
  * A new connection is not checked for missed heartbeats for up to this long, so that the peer has time to open its streams.
  */
 const heartbeatGraceMs = 5_000
+/** Without this limit, a peer that keeps the inbox busy could stop anti-entropy with all other peers. */
+const comparisonDelayMsMax = 30_000
 
 export class PeerLinks {
   readonly #deps: PeerLinksDeps
@@ -163,11 +165,16 @@ export class PeerLinks {
   }
 
   send(peer: NodeId, kind: SyncMessageKind, frame: Uint8Array): void {
-    // A new comparison would ask for entries that are already waiting in the inbox.
-    if (kind === 'probe' && this.#deps.inbox.hasBacklog) return
     const link = this.#links.get(peer)
-    const [oldest] = link?.connections.values() ?? []
-    const { outbox } = link?.replyConnection ?? oldest ?? {}
+    if (!link) return
+    if (kind === 'probe') {
+      const now = this.#deps.clock.now()
+      // A new comparison would ask for entries that are already waiting in the inbox.
+      if (this.#deps.inbox.hasBacklog && now < link.comparedAt + comparisonDelayMsMax) return
+      link.comparedAt = now
+    }
+    const [oldest] = link.connections.values()
+    const { outbox } = link.replyConnection ?? oldest ?? {}
     const isSent = kind === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
     if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent[kind], frame.length)
   }
@@ -183,6 +190,7 @@ export class PeerLinks {
       connections: new Map(),
       replyConnection: undefined,
       openedAt,
+      comparedAt: openedAt,
       membershipProof: Promise.withResolvers(),
       isConfirmedMember: false,
       hasGossiped: false,

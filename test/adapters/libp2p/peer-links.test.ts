@@ -26,7 +26,7 @@ async function pong(): Promise<Stream> {
 }
 
 /** Links to one peer, with connections that do nothing by themselves. */
-function world(isGossipFlowing = () => true) {
+function world(isGossipFlowing = () => true, isJoining = () => false) {
   const clock = new FakeClock()
   const seen: string[] = []
   const lost: number[] = []
@@ -38,9 +38,10 @@ function world(isGossipFlowing = () => true) {
     report: () => undefined,
   })
   const inbox = new InboundMessageQueue(clock)
+  const traffic = emptyTrafficCounters()
   const links = new PeerLinks({
     inbox,
-    isJoining: () => false,
+    isJoining,
     clock,
     watchMs: 1_000,
     syncProtocol: '/sync',
@@ -50,7 +51,7 @@ function world(isGossipFlowing = () => true) {
     onPeerRecovered: () => void seen.push('recovered'),
     isGossipFlowing,
     rateLimiterFor: () => rateLimiters.limiterFor(peer, ''),
-    traffic: emptyTrafficCounters(),
+    traffic,
   })
   links.start()
   const connect = (id = peer, stream?: Stream) => {
@@ -68,7 +69,7 @@ function world(isGossipFlowing = () => true) {
     links.handleConnectionOpened(connection as unknown as Connection)
     return connection as unknown as Connection
   }
-  return { clock, seen, lost, links, inbox, connect }
+  return { clock, seen, lost, links, inbox, traffic, connect }
 }
 
 test('a connection counts as a peer only once it speaks a protocol of this cluster', async () => {
@@ -99,13 +100,24 @@ test('messages that wait in the inbox are delivered before their sender is repor
   assert.ok(others < 2_000)
 })
 
-test('a peer that has filled the inbox loses further large messages, and other peers do not', async () => {
-  const { seen, links, inbox, connect } = world()
+/** Keeps the inbox half full with a message of `peer`, until disposal. */
+function flood(inbox: InboundMessageQueue): Disposable {
   let isBlocked = true
   function* blocking() {
     while (isBlocked) yield 1_000
   }
   inbox.push(peer, blocking(), 5 * 2 ** 20)
+  return {
+    [Symbol.dispose]() {
+      isBlocked = false
+    },
+  }
+}
+
+/** Returns the peers whose large messages get into an inbox that `peer` has flooded. */
+async function admittedDuringFlood({ isJoining }: { isJoining: boolean }): Promise<NodeId[]> {
+  const { seen, links, inbox, connect } = world(undefined, () => isJoining)
+  using _ = flood(inbox)
   const pushes = mock.method(inbox, 'push')
   for (const id of [peer, 'other' as NodeId]) {
     const [near, far] = await streamPair()
@@ -115,13 +127,28 @@ test('a peer that has filled the inbox loses further large messages, and other p
     await frames.write(encodeHeartbeat({ isPing: false, digest: '0'.repeat(16) }))
   }
   const haveArrived = () => seen.filter((type) => type === 'digest-received').length === 2
-  await until('both have arrived', haveArrived).finally(() => {
-    isBlocked = false
+  await until('both have arrived', haveArrived)
+  return pushes.mock.calls.map((call) => call.arguments[0])
+}
+
+test('a peer that has filled the inbox loses further large messages, and other peers do not', async () =>
+  assert.deepEqual(await admittedDuringFlood({ isJoining: false }), ['other']))
+
+test('a joining node keeps all messages, because its first comparison must be complete', async () =>
+  assert.deepEqual(await admittedDuringFlood({ isJoining: true }), [peer, 'other']))
+
+test('a busy inbox delays comparisons, but cannot stop them', () => {
+  const { clock, links, inbox, traffic, connect } = world()
+  const other = 'other' as NodeId
+  connect(other)
+  using _ = flood(inbox)
+  const startedAt = clock.now()
+  const sent = [0, 29_000, 30_000, 31_000].map((elapsedMs) => {
+    mock.method(clock, 'now', () => startedAt + elapsedMs)
+    links.send(other, 'probe', new Uint8Array(1))
+    return traffic.sync.sent.probe.bytes
   })
-  assert.deepEqual(
-    pushes.mock.calls.map((call) => call.arguments[0]),
-    ['other'],
-  )
+  assert.deepEqual(sent, [0, 0, 1, 1])
 })
 
 test('two connections of a peer are one peer', () => {
