@@ -7,6 +7,7 @@ import { type NodeId, type NodeRecord, recordUnlessTombstone } from '../records/
 import type { RecordChange } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { isDeepEqual } from '../step/equal.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
@@ -22,8 +23,9 @@ export class PossiblyStaleFailureReports {
   /**
    * The nodes whose failure reports we do not trust yet, because the reports may date from our own outage. When we
    * reconnect to the cluster, we add every node that we know. We remove a node once our own dial to it fails.
+   * Each node has its own deadline, so that a flapping host cannot keep the others here.
    */
-  #nodesKnownAtReconnect = new Set<NodeId>()
+  readonly #distrustedUntil = new Map<NodeId, Millis>()
   /**
    * The nodes that were reported down in reports that we do not trust yet. Maps each node to its latest incarnation in
    * such a report.
@@ -34,22 +36,23 @@ export class PossiblyStaleFailureReports {
     this.#context = context
     this.#reevaluate = reevaluate
     this.#timer = context.createTimer('doubts', () => {
-      for (const node of this.#nodesKnownAtReconnect) this.trustReportsAbout(node)
+      for (const [node, until] of this.#distrustedUntil) {
+        if (until <= context.now) this.trustReportsAbout(node)
+        else this.#timer.dueBy(until)
+      }
     })
   }
 
   handleReconnect(known: readonly NodeId[]): void {
-    this.#nodesKnownAtReconnect = new Set([...known, ...this.#reportedIncarnations.keys()])
-    this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
+    for (const node of known) this.#extendDistrust(node)
   }
 
   /** Called when a lost node returns. Its reports may only mean that it was on the other side of a split. */
   handleReturnOf({ observed, version }: NodeRecord): void {
     for (const { node, incarnation, observer, state } of observed) {
       if (state !== 'host-down' || observer !== version.incarnation) continue
-      this.#nodesKnownAtReconnect.add(node)
+      this.#extendDistrust(node)
       this.#distrust(node, incarnation)
-      this.#timer.dueAt(this.#context.now + distrustAfterReconnectMs)
     }
   }
 
@@ -58,7 +61,7 @@ export class PossiblyStaleFailureReports {
   }
 
   trustReportsAbout(node: NodeId): void {
-    this.#nodesKnownAtReconnect.delete(node)
+    this.#distrustedUntil.delete(node)
     if (this.#reportedIncarnations.delete(node)) this.#reevaluate(node)
   }
 
@@ -70,8 +73,13 @@ export class PossiblyStaleFailureReports {
     // exactly one version after our copy.
     if (!record || (sender?.channel === 'gossip' && isDeepEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed)
-      if (state === 'host-down' && this.#nodesKnownAtReconnect.has(node))
+      if (state === 'host-down' && this.#distrustedUntil.has(node))
         this.#distrust(node, incarnation)
+  }
+
+  #extendDistrust(node: NodeId): void {
+    this.#distrustedUntil.set(node, this.#context.now + distrustAfterReconnectMs)
+    this.#timer.dueIn(distrustAfterReconnectMs)
   }
 
   #distrust(node: NodeId, incarnation: number): void {

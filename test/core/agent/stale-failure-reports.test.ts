@@ -117,3 +117,22 @@ it('a node that has stayed doubts the reports with which lost nodes return', () 
   cluster.advance(15_000)
   assert.deepEqual(host.routes, turned)
 })
+
+it('the return of another node does not prolong the doubt about a host', () => {
+  const [cluster, host] = returned()
+  compare(host, reports())
+  cluster.advance(100_000)
+  const [e, f] = nodesInIdOrder(6).filter((node) => ![a, b, c, d].some(({ id }) => id === node.id))
+  assert.ok(e && f)
+  const observed = [{ node: e.id, incarnation: 1, observer: 1, state: 'agent-down' }] as const
+  host.receive(e.signer(makeRecord(e)), f.signer(makeRecord(f, { observed })))
+  const returning = makeRecord(e, {
+    version: { incarnation: 2, seqno: 1 },
+    observed: [{ node: f.id, incarnation: 1, observer: 2, state: 'host-down' }],
+  })
+  host.receive(e.signer(returning))
+  cluster.advance(10_000)
+  assert.deepEqual(host.routes, routed)
+  cluster.advance(15_000)
+  assert.deepEqual(host.routes, turned)
+})
