@@ -3,6 +3,7 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
+import { createSecureContext } from 'node:tls'
 import grpc from '@grpc/grpc-js'
 import type { GrpcTcpListener } from '../../api/service.ts'
 import { SocketError } from '../../api/socket.ts'
@@ -33,8 +34,11 @@ export function createGrpcTcpListener(
   if (!certificate || !key || !clientCa)
     return { credentials: grpc.ServerCredentials.createInsecure(), listen }
   const pair = { cert_chain: readPemFile(certificate), private_key: readPemFile(key) }
+  const authority = readPemFile(clientCa)
   try {
-    const credentials = grpc.ServerCredentials.createSsl(readPemFile(clientCa), [pair], true)
+    // gRPC would parse the files only when the first client connects.
+    createSecureContext({ cert: pair.cert_chain, key: pair.private_key, ca: authority })
+    const credentials = grpc.ServerCredentials.createSsl(authority, [pair], true)
     return { credentials, listen }
   } catch (thrown) {
     throw new SocketError(

@@ -201,6 +201,11 @@ describe('the API over TCP', () => {
       serve(tls),
       fails(/cannot read .*absent[.]pem .*ENOENT.*: name a PEM file/),
     )
+    for (const unusable of ['server.key', 'client.pem'])
+      await assert.rejects(
+        serve({ ...tls, certificate: file(unusable) }).then((started) => started.close()),
+        fails(/the certificate for --grpc-listen cannot be used/),
+      )
     const server = await serve(undefined)
     await assert.rejects(
       serve(undefined),
