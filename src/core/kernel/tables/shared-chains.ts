@@ -24,7 +24,7 @@ export function shareChains({
   })
   return {
     carrier: { ...carrier, sets: [...carrier.sets, ...moved.sets], chains: [...added, ...joined] },
-    tenant: { ...tenant, ...objectsOfChainType(tenant, 'nat') },
+    tenant: { ...tenant, ...objectsOfChainType(tenant, 'nat'), marker: /\b[ds]nat / },
   }
 }
 

@@ -92,7 +92,7 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
       },
     ],
     chains: [...failoverChains, ...natChains(redirect), ...portRewriteChains, outputChain],
-    marker: /jump destination$/m,
+    marker: /udp dport set \d+$/m,
     bridge: redirect.bridge,
   }
 }
