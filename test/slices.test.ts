@@ -57,25 +57,18 @@ describe('the slices', () => {
   })
 
   it('are equal in time, with a file that runs alone counting for three', () => {
+    const longest = [...'tuvwxyz'].map(e2e)
     const durations = new Map([
       [solitary, 100],
       [e2e('a'), 300],
       [e2e('b'), 200],
       [e2e('c'), 60],
       [e2e('d'), 40],
-      ...['w', 'x', 'y', 'z'].map((name) => [e2e(name), 400] as const),
+      ...longest.map((file) => [file, 400] as const),
     ])
     assert.deepEqual(
       [...divideTests([...durations.keys()], durations).slices.values()],
-      [
-        [e2e('w')],
-        [e2e('x')],
-        [e2e('y')],
-        [e2e('z')],
-        [e2e('a')],
-        [solitary],
-        [e2e('b'), e2e('c'), e2e('d')],
-      ],
+      [...longest.map((file) => [file]), [e2e('a')], [solitary], [e2e('b'), e2e('c'), e2e('d')]],
     )
   })
 
@@ -85,9 +78,12 @@ describe('the slices', () => {
       '00000010',
       '00000020',
       '00000030',
-      'a0000010',
+      'a0000040',
       '00000050',
       '00000060',
+      '00000070',
+      '00000080',
+      '00000090',
     ]
     assert.deepEqual(hashes.map(sliceOfCommit), sliceNumbers)
   })
@@ -96,12 +92,14 @@ describe('the slices', () => {
 describe('a run', () => {
   it('says which parts it has, and how to run the others', () => {
     assert.deepEqual(
-      select('--fixed --slice=2').summary.map((line) => line.replace(/\d+ files$/, 'N files')),
+      select('--fixed --slice=2').summary.map((line) => line.replace(/\d+ files?$/, 'N files')),
       [
         'in this run: the fixed set, N files',
         'left to npm test -- --slice 1: N files',
-        'in this run: slice 2 of 7, N files',
-        ...[3, 4, 5, 6, 7].map((number) => `left to npm test -- --slice ${number}: N files`),
+        'in this run: slice 2 of 10, N files',
+        ...[3, 4, 5, 6, 7, 8, 9, 10].map(
+          (number) => `left to npm test -- --slice ${number}: N files`,
+        ),
       ],
     )
   })
@@ -112,8 +110,8 @@ describe('a run', () => {
   })
 
   for (const [args, message] of [
-    ['--slice 8', "there is no slice '8': choose 1, 2, 3, 4, 5, 6, 7 or all"],
-    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7 or all'],
+    ['--slice 11', "there is no slice '11': choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 or all"],
+    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 or all'],
     ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['test/nowhere', 'no tests in test/nowhere'],

@@ -4,11 +4,11 @@ import { matchesGlob } from 'node:path'
 import { type Durations, secondsOf } from './durations.ts'
 import { concurrencyLimitOf, needsRealHost } from './tiers.ts'
 
-export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7]
+export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
 
 /**
  * The fixed set: the files with the main case of each part of the product. A file here costs every run its whole
- * duration, seven times as much as in a slice, so name the shortest one that shows the part working.
+ * duration, ten times as much as in a slice, so name the shortest one that shows the part working.
  */
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['netlink', 'test/adapters/netlink/{conformance,host,routes}.test.ts'],

@@ -29,6 +29,12 @@ jobs:
             command: npm run setup && npm test -- --slice 6
           - part: slice 7
             command: npm run setup && npm test -- --slice 7
+          - part: slice 8
+            command: npm run setup && npm test -- --slice 8
+          - part: slice 9
+            command: npm run setup && npm test -- --slice 9
+          - part: slice 10
+            command: npm run setup && npm test -- --slice 10
     runs-on: ubuntu-24.04
     timeout-minutes: 35
     # The tests need root on Debian 12, and make namespaces.
