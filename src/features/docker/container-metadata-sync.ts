@@ -1,6 +1,6 @@
 /** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
 
-import { containerDnsNames } from '../../core/addresses/dns-names.ts'
+import { containerDnsNames, toDnsNames } from '../../core/addresses/dns-names.ts'
 import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
 import { createWorkload, type Label, type Workload } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
@@ -20,6 +20,7 @@ import { containerLabelsFilePath } from './dockerd.ts'
 import { SharedNamespaceWarnings } from './shared-namespace-warnings.ts'
 import {
   dockerWorkload,
+  hasWorkloadLabels,
   notReadyReasonOf,
   type WorkloadLabels,
   workloadLabelsOf,
@@ -27,7 +28,10 @@ import {
 
 export interface ContainerMetadataSyncDeps
   extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock'> {
-  readonly engine: Pick<DockerClient, 'runningContainers' | 'inspectContainer' | 'imageLabels'>
+  readonly engine: Pick<
+    DockerClient,
+    'runningContainers' | 'inspectContainer' | 'imageLabels' | 'attachedContainers'
+  >
   readonly stateDir: string
   /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
   readonly onMetadataStored: (address: string) => void
@@ -116,6 +120,26 @@ export class ContainerMetadataSync {
     } finally {
       if (this.#changesDuringInspect.get(id) === changes) this.#changesDuringInspect.delete(id)
     }
+  }
+
+  /**
+   * Names a container that is still starting. Docker answers no question about the container until it runs, but the
+   * network already lists its name and addresses.
+   */
+  async syncStartingContainer({ id, network }: Record<'id' | 'network', string>): Promise<void> {
+    const { engine, agentControl } = this.#deps
+    // After a failure, the name arrives with the rest of the container's description.
+    const attached = await engine.attachedContainers(network).catch(() => [])
+    const container = attached.find((each) => each.id === id)
+    if (!container || this.index.byId(id)) return
+    const naming = toDnsNames([container.name])
+    // Isolation takes these names as exact, so a name that DNS spells differently has to wait.
+    if (naming?.names[0] !== container.name) return
+    await Promise.all(
+      this.#leasesOf(container).map(({ attachment, address }) =>
+        agentControl.command({ type: 'describe', attachment, address, details: { naming } }),
+      ),
+    )
   }
 
   async handleNetworkDisconnect(id: string, network: string): Promise<void> {
@@ -217,8 +241,7 @@ export class ContainerMetadataSync {
    * use.
    */
   async #separateLabelsByOrigin(container: InspectedContainer): Promise<WorkloadLabels> {
-    const keys = [...container.labels.keys()]
-    if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
+    if (!hasWorkloadLabels(container.labels)) return {}
     const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
     const known = image
       ? workloadLabelsOf(container, image)
@@ -266,7 +289,7 @@ export class ContainerMetadataSync {
    * Returns an endpoint's leases. The MAC address distinguishes the container from an earlier one with the same IP
    * address.
    */
-  #leasesOf({ addresses, mac }: DockerEndpoint): Lease[] {
+  #leasesOf({ addresses, mac }: Pick<DockerEndpoint, 'addresses' | 'mac'>): Lease[] {
     const { ipam } = this.#deps.agentControl.view()
     return addresses
       .flatMap((text) => parseAddress(text) ?? [])

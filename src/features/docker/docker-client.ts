@@ -63,8 +63,8 @@ export interface DockerEndpoint {
 }
 
 export type DockerEvent =
-  /** A container started, joined a network or was renamed. */
-  | { readonly type: 'container'; readonly id: string }
+  /** A container started, was renamed, or joined the network with the id `joined`. */
+  | { readonly type: 'container'; readonly id: string; readonly joined?: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
   | { readonly type: 'created'; readonly id: string; readonly labels: DockerLabels }
   | { readonly type: 'stopped'; readonly id: string; readonly exitCode: number }
@@ -193,7 +193,9 @@ function parseEvent(event: unknown): DockerEvent | undefined {
   if (Type !== 'network') return undefined
   const id = stringOrEmpty(objectOrEmpty(Attributes).container)
   if (Action === 'disconnect') return { type: 'disconnected', id, network: stringOrEmpty(ID) }
-  return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
+  return Action === 'connect'
+    ? { type: 'container', id, joined: stringOrEmpty(ID) }
+    : { type: 'networks' }
 }
 
 /** The timeout for a request to dockerd. It is a little longer than dockerd's own wait for a missing driver plugin. */
@@ -307,12 +309,15 @@ function parseNetwork(value: unknown): DockerNetwork {
 }
 
 const parseAttachedContainers = (network: unknown) =>
-  Object.values(objectOrEmpty(objectOrEmpty(network).Containers))
-    .map(objectOrEmpty)
-    .map(({ Name, IPv4Address, IPv6Address }) => ({
+  Object.entries(objectOrEmpty(objectOrEmpty(network).Containers)).map(([id, endpoint]) => {
+    const { Name, MacAddress, IPv4Address, IPv6Address } = objectOrEmpty(endpoint)
+    return {
+      id,
       name: stringOrEmpty(Name),
+      mac: stringOrEmpty(MacAddress).toLowerCase(),
       addresses: [IPv4Address, IPv6Address].map((each) => stringOrEmpty(each).replace(/\/.*/, '')),
-    }))
+    }
+  })
 
 function parseContainer(value: unknown): InspectedContainer {
   const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOrEmpty(value)

@@ -18,6 +18,7 @@ import type { DockerClient, DockerEvent } from './docker-client.ts'
 import { DockerHealthMonitor } from './docker-health-monitor.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
+import { hasWorkloadLabels } from './workload.ts'
 
 export interface DockerWatchDeps
   extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem'> {
@@ -89,6 +90,11 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   #lastAttempt = { instance: '', retryAt: 0 }
   /** True if Docker has requested an address but has not yet reported which container uses it. */
   #isContainerExpected = false
+  /**
+   * The newest container, unless labels decide on its names. Only that one is named before it runs, because Docker lists
+   * the whole network each time.
+   */
+  #newestPlainContainer: string | undefined
   #failures = 0
   #isClosed = false
 
@@ -251,9 +257,11 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   async #handleEvent(change: DockerEvent): Promise<void> {
     switch (change.type) {
       case 'created':
+        if (!hasWorkloadLabels(change.labels)) this.#newestPlainContainer = change.id
         return
       case 'container':
-        return this.#readContainer(change.id)
+        await Promise.all([this.#nameEarly(change), this.#readContainer(change.id)])
+        return
       case 'disconnected':
         return this.#metadata.handleNetworkDisconnect(change.id, change.network)
       case 'stopped':
@@ -287,6 +295,12 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#lastAttempt.retryAt = this.#deps.clock.now() + waitMs
     this.#health.handleDisconnected()
     if (this.#failures > 1 && this.#awaitingMetadata.size > 0) this.#reportProblem(thrown)
+  }
+
+  async #nameEarly({ id, joined }: Extract<DockerEvent, { type: 'container' }>): Promise<void> {
+    const isWanted = this.#awaitingMetadata.size > 0 && this.#deps.agentControl.view().names
+    if (joined && isWanted && id === this.#newestPlainContainer)
+      await this.#metadata.syncStartingContainer({ id, network: joined })
   }
 
   #readContainer(id: string): Promise<void> {

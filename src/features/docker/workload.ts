@@ -24,6 +24,9 @@ export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | '
 
 export const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
 
+export const hasWorkloadLabels = (labels: DockerLabels): boolean =>
+  [...labels.keys()].some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))
+
 /**
  * Separates a container's own labels from inherited ones. `image` holds the image's labels, or is undefined if the
  * image was deleted.

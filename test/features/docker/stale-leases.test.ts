@@ -32,7 +32,7 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
       networks: async () => [
         { name: 'pods', subnets: [subnet] } as Partial<DockerNetwork> as DockerNetwork,
       ],
-      attachedContainers: async () => [{ name: 'any', addresses: [...listed] }],
+      attachedContainers: async () => [{ id: '', name: 'any', mac: '', addresses: [...listed] }],
     },
     async findUnresponsive(questions) {
       listed.push(starting)
