@@ -91,8 +91,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   /** True if Docker has requested an address but has not yet reported which container uses it. */
   #isContainerExpected = false
   /**
-   * The newest container, unless labels decide on its names. Only that one is named before it runs, because Docker lists
-   * the whole network each time.
+   * The id of the last container created without Compose or starling labels. Only this container gets its name before
+   * it runs, because each early lookup makes Docker list the whole network.
    */
   #newestPlainContainer: string | undefined
   #failures = 0
