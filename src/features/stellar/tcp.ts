@@ -1,5 +1,6 @@
 /** Listens on TCP for Stellar's clients: in plaintext for local clients, or with mutual TLS for remote ones. */
 
+import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
@@ -37,7 +38,8 @@ export function createGrpcTcpListener(
   const authority = readPemFile(clientCa)
   try {
     // gRPC would parse the files only when the first client connects.
-    createSecureContext({ cert: pair.cert_chain, key: pair.private_key, ca: authority })
+    createSecureContext({ cert: pair.cert_chain, key: pair.private_key })
+    new X509Certificate(authority)
     const credentials = grpc.ServerCredentials.createSsl(authority, [pair], true)
     return { credentials, listen }
   } catch (thrown) {

@@ -201,9 +201,13 @@ describe('the API over TCP', () => {
       serve(tls),
       fails(/cannot read .*absent[.]pem .*ENOENT.*: name a PEM file/),
     )
-    for (const unusable of ['server.key', 'client.pem'])
+    for (const unusable of [
+      { certificate: file('server.key') },
+      { certificate: file('client.pem') },
+      { certificate: file('server.pem'), clientCa: file('server.key') },
+    ])
       await assert.rejects(
-        serve({ ...tls, certificate: file(unusable) }).then((started) => started.close()),
+        serve({ ...tls, ...unusable }).then((started) => started.close()),
         fails(/the certificate for --grpc-listen cannot be used/),
       )
     const server = await serve(undefined)
