@@ -121,7 +121,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
       'bridge-configured': () => this.#health.checkNetwork(),
     })
     const leases = agentControl.view().ipam.leases().filter(mayBeDockerLease)
-    for (const lease of leases) if (!lease.naming) this.#holdDnsQueries(lease)
+    for (const lease of leases) if (!lease.workload) this.#holdDnsQueries(lease)
     this.#pollLoop = runRepeatedly(clock, () => this.#poll().then(() => pollMs))
   }
 
@@ -298,8 +298,11 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   }
 
   async #nameEarly({ id, joined }: Extract<DockerEvent, { type: 'container' }>): Promise<void> {
-    const isWanted = this.#awaitingMetadata.size > 0 && this.#deps.agentControl.view().names
-    if (joined && isWanted && id === this.#newestPlainContainer)
+    const { ipam, names } = this.#deps.agentControl.view()
+    if (!joined || !names || id !== this.#newestPlainContainer) return
+    // Docker 29 tells the driver a container's name, and so needs no lookup.
+    const awaited = [...this.#awaitingMetadata.keys()].flatMap((text) => parseAddress(text) ?? [])
+    if (awaited.some((address) => !ipam.at(address)?.naming))
       await this.#metadata.syncStartingContainer({ id, network: joined })
   }
 

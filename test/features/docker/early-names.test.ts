@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { DnsNames } from '../../../src/core/addresses/dns-names.ts'
 import type { AgentView } from '../../../src/core/vocabulary/view.ts'
 import { createDockerClient, type DockerEvent } from '../../../src/features/docker/docker-client.ts'
 import { DockerEventWatcher } from '../../../src/features/docker/docker-event-watcher.ts'
@@ -28,9 +29,11 @@ interface Start {
   readonly listed?: object
   /** If set, the container runs before the network's list arrives. */
   readonly aliases?: readonly string[]
+  /** The names that the lease has before the watcher starts. */
+  readonly naming?: DnsNames
 }
 
-async function namesDuring({ labels = {}, listed, aliases }: Start): Promise<readonly string[]> {
+async function observe({ labels = {}, listed, aliases, naming }: Start) {
   const fake = await startFakeDockerEngine()
   const endpoint = { Name: 'db', MacAddress: mac, IPv4Address: `${address}/22`, ...listed }
   const Networks = { starling: { IPAddress: address, MacAddress: mac, Aliases: aliases } }
@@ -46,6 +49,8 @@ async function namesDuring({ labels = {}, listed, aliases }: Start): Promise<rea
   const attachment = { door: 'docker', network: '', id: mac, ifname: '' } as const
   const request = { ...makeLeaseRequest('', {}), attachment, mac }
   await agentControl.command({ type: 'allocate', request })
+  for (const lease of naming ? agentControl.leases.values() : [])
+    agentControl.leases.set(address, { ...lease, naming })
 
   const delivered = Promise.withResolvers<void>()
   const never = new Promise<never>(() => undefined)
@@ -73,8 +78,9 @@ async function namesDuring({ labels = {}, listed, aliases }: Start): Promise<rea
   })
   await delivered.promise
   await nextTurn()
+  const holdsQueries = watcher.isPending(address)
   await watcher.close().then(fake.stop)
-  return agentControl.leases.get(address)?.naming?.names ?? []
+  return { names: agentControl.leases.get(address)?.naming?.names ?? [], holdsQueries }
 }
 
 const cases: Readonly<Record<string, readonly [Start, names: readonly string[]]>> = {
@@ -90,4 +96,9 @@ const cases: Readonly<Record<string, readonly [Start, names: readonly string[]]>
 }
 
 for (const [name, [start, names]] of Object.entries(cases))
-  test(name, async () => assert.deepEqual(await namesDuring(start), names))
+  test(name, async () => assert.deepEqual((await observe(start)).names, names))
+
+test('a container that has only its name needs no lookup, and its queries still wait', async () => {
+  const observed = await observe({ naming: { names: ['early'], project: '' } })
+  assert.deepEqual(observed, { names: ['early'], holdsQueries: true })
+})

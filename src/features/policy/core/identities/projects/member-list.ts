@@ -138,9 +138,12 @@ function encodeProjectSpellings(lease: Lease): string[] {
  * Returns a container's names, encoded for publishing. A manually allocated lease has no names from a container
  * runtime, so its DNS names are used.
  */
-function encodeNameSpellings({ workload, naming }: Lease): readonly string[] {
+function encodeNameSpellings({ attachment, name, workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
-  const exact = workload?.name ? encodeContainerNames(workload) : plain
+  // Docker 29 tells the driver a container's name before it describes the container.
+  const isNamedByDriver = attachment.door === 'docker' && plain.length === 1
+  const known = workload ?? (isNamedByDriver ? { name } : {})
+  const exact = known.name ? encodeContainerNames(known) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
   // List the exact spellings, each marked with `=`, followed by the DNS spellings. If `exact` is empty, write a lone
   // `=`, because a parser that sees no `=` treats the DNS spellings as exact.
