@@ -5,6 +5,7 @@
 
 import { type Address, compareAddresses, type Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { AddressOrderedList } from './address-ordered-list.ts'
 import {
   attachmentKey,
   type ContainerAttachment,
@@ -23,9 +24,9 @@ export class LeaseIndex {
    * The leases sorted by address. This list and the grouping by container are updated incrementally, because features
    * read them after each change.
    */
-  readonly #sortedByAddress: Lease[] = []
+  readonly #sortedByAddress = new AddressOrderedList<Lease>(({ address }) => address)
   readonly #byContainer = new Map<string, ContainerLeases>()
-  readonly #containers: ContainerLeases[] = []
+  readonly #containers = new AddressOrderedList<ContainerLeases>((leases) => leases[0].address)
   #containersSnapshot: readonly ContainerLeases[] | undefined
   /** The address that was last granted to each container name, keyed by address family and name. */
   readonly #lastAddressByName = new Map<string, Address>()
@@ -41,7 +42,7 @@ export class LeaseIndex {
   }
 
   all(): Lease[] {
-    return [...this.#sortedByAddress]
+    return this.#sortedByAddress.toArray()
   }
 
   /**
@@ -49,7 +50,7 @@ export class LeaseIndex {
    * of their leases changes, so callers can compare by reference.
    */
   containers(): readonly ContainerLeases[] {
-    this.#containersSnapshot ??= [...this.#containers]
+    this.#containersSnapshot ??= this.#containers.toArray()
     return this.#containersSnapshot
   }
 
@@ -99,7 +100,7 @@ export class LeaseIndex {
 
   watch(listener: (lease: Lease) => void): void {
     this.#listeners.push(listener)
-    for (const lease of this.#sortedByAddress) listener(lease)
+    for (const lease of this.all()) listener(lease)
   }
 
   activate(lease: Lease): void {
@@ -107,11 +108,7 @@ export class LeaseIndex {
     this.#subnets.add(lease.subnet.text)
     this.#removeByAddress(lease.address)
     this.#leases.set(lease.address.text, lease)
-    this.#sortedByAddress.splice(
-      sortedPositionOf(lease, this.#sortedByAddress, (each) => each),
-      0,
-      lease,
-    )
+    this.#sortedByAddress.add(lease)
     this.#updateContainerLeases(lease, (leases) => [...leases, lease].sort(compareLeasesByAddress))
     const key = attachmentKey(lease.attachment)
     const others = this.#byAttachment.get(key) ?? []
@@ -188,10 +185,7 @@ export class LeaseIndex {
     const lease = this.#leases.get(text)
     if (!lease) return
     this.#leases.delete(text)
-    this.#sortedByAddress.splice(
-      sortedPositionOf(lease, this.#sortedByAddress, (each) => each),
-      1,
-    )
+    this.#sortedByAddress.delete(lease)
     this.#updateContainerLeases(lease, (leases) => leases.filter((each) => each !== lease))
   }
 
@@ -199,30 +193,13 @@ export class LeaseIndex {
     this.#containersSnapshot = undefined
     const key = containerKey(lease)
     const before = this.#byContainer.get(key)
-    const placeFor = (first: Lease) => sortedPositionOf(first, this.#containers, ([each]) => each)
-    if (before) this.#containers.splice(placeFor(before[0]), 1)
+    if (before) this.#containers.delete(before)
     const [first, ...others] = change(before ?? [])
     if (!first) return void this.#byContainer.delete(key)
     const after: ContainerLeases = [first, ...others]
     this.#byContainer.set(key, after)
-    this.#containers.splice(placeFor(first), 0, after)
+    this.#containers.add(after)
   }
-}
-
-/** Returns the position of the lease's address in a sorted list, or where it would be inserted. */
-function sortedPositionOf<Item>(
-  lease: Lease,
-  items: readonly Item[],
-  leaseOf: (item: Item) => Lease,
-): number {
-  let low = 0
-  let high = items.length
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if (compareLeasesByAddress(leaseOf(items[middle] as Item), lease) < 0) low = middle + 1
-    else high = middle
-  }
-  return low
 }
 
 export const compareLeasesByAddress = (a: Lease, b: Lease): number =>
