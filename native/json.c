@@ -2,6 +2,7 @@
 
 #define _GNU_SOURCE
 #include "json.h"
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -49,6 +50,29 @@ static const char *copy(const char *from, const char *end)
     return text;
 }
 
+/* True if a string spells `name`, which needs no escapes. A writer may escape its characters all the same. */
+static bool spells(json string, const char *name)
+{
+    const char *at = string + 1;
+    for (; *name; name++) {
+        char escape[sizeof "\\u0000"] = "";
+        if (*at == '\\')
+            snprintf(escape, sizeof escape, "\\u%04x", (unsigned char)*name);
+        if (*escape ? strncasecmp(at, escape, strlen(escape)) != 0 : *at != *name)
+            return false;
+        at += *escape ? strlen(escape) : 1;
+    }
+    return *at == '"';
+}
+
+/* Returns the first item from `at` on that is not null. */
+static json item_from(const char *at)
+{
+    while (at && *at == 'n')
+        at = after(at, ',');
+    return json_root(at);
+}
+
 json json_root(const char *text)
 {
     const char *at = text ? skip_space(text) : "";
@@ -57,7 +81,7 @@ json json_root(const char *text)
 
 json json_first(json container)
 {
-    return container && (*container == '[' || *container == '{') ? json_root(container + 1) : NULL;
+    return container && (*container == '[' || *container == '{') ? item_from(skip_space(container + 1)) : NULL;
 }
 
 json json_next(json item)
@@ -65,16 +89,21 @@ json json_next(json item)
     if (!item)
         return NULL;
     const char *value = after(item, ':');
-    return json_root(after(value ? value : item, ','));
+    return item_from(after(value ? value : item, ','));
+}
+
+json json_value(json key)
+{
+    return key ? json_root(after(key, ':')) : NULL;
 }
 
 json json_member(json object, const char *key)
 {
-    size_t length = strlen(key);
+    json last = NULL;
     for (json each = json_first(object); each; each = json_next(each))
-        if (*each == '"' && strncmp(each + 1, key, length) == 0 && each[length + 1] == '"')
-            return json_root(after(each, ':'));
-    return NULL;
+        if (*each == '"' && spells(each, key))
+            last = each;
+    return json_value(last);
 }
 
 bool json_is_true(json value)

@@ -10,9 +10,11 @@
 typedef const char *json;
 
 json json_root(const char *text);
-/* These walk through the items of an array, or the keys of an object. */
+/* These walk through the items of an array, or the keys of an object. They skip items that are null. */
 json json_first(json container);
 json json_next(json item);
+json json_value(json key);
+/* Of several members with this key, the last counts, as it does for the agent. */
 json json_member(json object, const char *key);
 
 bool json_is_true(json value);

@@ -67,9 +67,11 @@ static const char *text_at(json object, const char *key)
     return json_text(json_member(object, key));
 }
 
+/* Reads a port or a number of ports. One that is out of range stays so, but cannot overflow a sum. */
 static long number_at(json object, const char *key)
 {
-    return strtol(json_source(json_member(object, key), "0"), NULL, 10);
+    long number = strtol(json_source(json_member(object, key), "0"), NULL, 10);
+    return number > PORT_MAX ? PORT_MAX + 1 : number;
 }
 
 static const char *option(json network, const char *key)
@@ -161,7 +163,7 @@ static void print_mapping(FILE *to, json mapping)
     const char *address = text_at(mapping, "host_ip");
     char *protocols = format("%s", text_at(mapping, "protocol"));
     for (char *protocol = strtok(protocols, ","); protocol; protocol = strtok(NULL, ","))
-        for (long at = 0; at == 0 || (at < range && at < PORT_MAX); at++)
+        for (long at = 0; at == 0 || at < range; at++)
             fprintf(to, "%s{\"hostPort\":%ld,\"containerPort\":%ld,\"protocol\":\"%s\",\"hostIP\":\"%s\"}",
                     ftell(to) > 0 ? "," : "", host + at, container + at, protocol, address);
 }
@@ -173,7 +175,7 @@ static long count_ports(json call)
     for (json each = json_first(json_member(call, "port_mappings")); each; each = json_next(each)) {
         long range = number_at(each, "range");
         for (const char *at = text_at(each, "protocol"); at && *at; at = strchr(at + 1, ','))
-            ports += range < 1 ? 1 : range < PORT_MAX ? range : PORT_MAX;
+            ports += range < 1 ? 1 : range;
     }
     return ports;
 }
@@ -229,7 +231,7 @@ static const char *options_with_labels(json network)
         const char *key = json_text(each);
         /* There is always the option bridge, so a member follows. */
         if (strncasecmp(key, LABEL_PREFIX, strlen(LABEL_PREFIX)) == 0)
-            options = format("{\"%s\":\"%s\",%s", key, text_at(labels, key), options + 1);
+            options = format("{\"%s\":\"%s\",%s", key, json_text(json_value(each)), options + 1);
     }
     return options;
 }

@@ -129,29 +129,18 @@ static bool write_all(int fd, const char *from, size_t length, bool waits)
 
 /* ---- answers without an agent ---------------------------------------------------------------------------------- */
 
-/*
- * Returns the configuration's cniVersion if this program supports it. A text search is enough, because only error
- * messages contain it.
- */
+static json config_member(const char *key)
+{
+    return config.at ? json_member(json_root(strndup(config.at, config.length)), key) : NULL;
+}
+
+/* Returns the configuration's cniVersion if this program supports it. */
 static const char *config_version(void)
 {
-    static char version[sizeof "\"0.1.0\""];
-    const char key[] = "\"cniVersion\"";
-    const char *at = config.at ? memmem(config.at, config.length, key, sizeof key - 1) : NULL;
-    if (at) {
-        const char *end = config.at + config.length;
-        at += sizeof key - 1;
-        while (at < end && (*at == ' ' || *at == ':' || *at == '\t' || *at == '\n' || *at == '\r'))
-            at++;
-        if ((size_t)(end - at) >= sizeof version - 1) {
-            memcpy(version, at, sizeof version - 1);
-            if (version[0] == '"' && version[6] == '"' && strstr(VERSIONS, version)) {
-                version[6] = '\0';
-                return version + 1;
-            }
-        }
-    }
-    return "1.0.0";
+    json version = config_member("cniVersion");
+    const char *quoted = json_source(version, "");
+    bool is_supported = *quoted == '"' && strlen(quoted) == strlen("\"1.0.0\"") && strstr(VERSIONS, quoted);
+    return is_supported ? json_text(version) : "1.0.0";
 }
 
 /* `text` must not need escapes. */
@@ -569,7 +558,7 @@ int main(int count, char **words)
         !is(command, "STATUS"))
         return fail(BAD_ENVIRONMENT, "unknown CNI_COMMAND: it is none of ADD, DEL, CHECK, GC, STATUS, VERSION");
     /* As a step after bridge, the plugin only adds the resolver to the result, and holds nothing. */
-    bool adds_dns = config.at && json_is_true(json_member(json_root(strndup(config.at, config.length)), "addsDns"));
+    bool adds_dns = json_is_true(config_member("addsDns"));
     if (adds_dns && !is(command, "ADD"))
         return 0;
     if (!describe(&request))

@@ -106,16 +106,18 @@ static int compare(const void *one, const void *other) {
 }
 
 /* Returns whether the agent needs this route, and otherwise counts it. notification-filter.ts has the same rules. */
-static bool concerns(const struct nlmsghdr *message) {
+static bool concerns(const struct nlmsghdr *message, size_t length) {
+    int left = (int)length - (int)NLMSG_SPACE(sizeof(struct rtmsg));
+    if (left < 0) return false;
     const struct rtmsg *route = NLMSG_DATA(message);
     struct prefix prefix = {.family = route->rtm_family, .length = route->rtm_dst_len};
     if (prefix.family != AF_INET && prefix.family != AF_INET6) return false;
     if (route->rtm_type == RTN_UNSPEC || (route->rtm_type >= RTN_LOCAL && route->rtm_type <= RTN_MULTICAST)) return false;
     if (route->rtm_tos != 0 || route->rtm_src_len != 0 || (route->rtm_flags & RTM_F_CLONED) != 0) return false;
     uint32_t table = route->rtm_table;
-    int left = RTM_PAYLOAD(message);
     for (const struct rtattr *each = RTM_RTA(route); RTA_OK(each, left); each = RTA_NEXT(each, left)) {
-        if (each->rta_type == RTA_TABLE) memcpy(&table, RTA_DATA(each), sizeof table);
+        if (each->rta_type == RTA_TABLE && RTA_PAYLOAD(each) == sizeof table)
+            memcpy(&table, RTA_DATA(each), sizeof table);
         if (each->rta_type == RTA_DST && RTA_PAYLOAD(each) <= sizeof prefix.address)
             memcpy(prefix.address, RTA_DATA(each), RTA_PAYLOAD(each));
     }
@@ -134,7 +136,7 @@ static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     if (is_route && message->nlmsg_pid == config.own_port) {
         own = *message;
         if (++own_unsent >= OWN_UNSENT_MAX) send_own();
-    } else if (!is_lost && (!is_route || concerns(message))) {
+    } else if (!is_lost && (!is_route || concerns(message, length))) {
         send_own();
         put(message, length);
     }
@@ -172,10 +174,10 @@ static void drain(void) {
         if (got < 0 && errno == ENOBUFS) is_lost = true;
         for (ssize_t at = 0; at + NLMSG_HDRLEN <= got;) {
             const struct nlmsghdr *message = (void *)(input + at);
-            size_t length = message->nlmsg_len, rest = got - at;
+            size_t rest = got - at, length = message->nlmsg_len < rest ? message->nlmsg_len : rest;
             if (length < NLMSG_HDRLEN) break;
-            if (!is_nftables) take(message, length < rest ? length : rest, is_lost);
-            else if (!is_lost) take_nftables(message, length < rest ? length : rest);
+            if (!is_nftables) take(message, length, is_lost);
+            else if (!is_lost) take_nftables(message, length);
             at += NLMSG_ALIGN(length);
         }
     }

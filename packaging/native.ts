@@ -44,15 +44,21 @@ export const platforms: readonly Platform[] = (['linux-x64', 'linux-arm64'] as c
 )
 
 /** Each program with its sources. */
-const programs = {
+export const programs = {
   'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c', 'launcher.c'],
   'starling-monitor': ['starling-monitor.c'],
   'starling-relay': ['starling-relay.c', 'forwarding-hold.c'],
   'starling-supervisor': ['starling-supervisor.c'],
 } as const
 
-/** Strict warnings, and static linking so that nothing else is needed at run time. */
-const flags = ['-std=c11', '-O2', '-Wall', '-Wextra', '-Werror', '-static', '-s']
+export const compilerFlags = [
+  ...['-std=c11', '-O2', '-Wall', '-Wextra', '-Werror'],
+  // Some distributions' compilers define the macro themselves.
+  ...['-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2'],
+  ...['-fstack-protector-strong', '-fstack-clash-protection', '-Wl,-z,relro,-z,now'],
+  // Static, so that nothing else is needed at run time.
+  ...['-fPIE', '-static-pie'],
+]
 
 export interface Compiled {
   readonly made: readonly Platform[]
@@ -74,7 +80,7 @@ export async function compileNative(project: string, destination: string): Promi
     await mkdir(directory, { recursive: true })
     for (const [program, sources] of Object.entries(programs)) {
       const paths = sources.map((source) => join(project, 'native', source))
-      const words = [...flags, '-o', join(directory, program), ...paths]
+      const words = [...compilerFlags, '-s', '-o', join(directory, program), ...paths]
       const { status } = spawnSync(platform.compiler, words, { stdio: 'inherit' })
       if (status !== 0) throw new Error(`${platform.compiler} does not compile ${program}`)
     }

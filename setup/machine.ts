@@ -85,6 +85,10 @@ const releaseNeeds = {
   skopeo: ['skopeo'],
   'qemu-user-static': ['qemu-aarch64-static'],
   'qemu-system-arm': ['qemu-system-aarch64'],
+  'docker-registry': ['docker-registry'],
+  // libFuzzer, for the parsers in native/.
+  'clang-14': ['clang-14'],
+  'libclang-rt-14-dev': ['/usr/lib/clang/14/lib/linux/libclang_rt.fuzzer-x86_64.a'],
 } as const
 const allNeeds = { ...needs, ...releaseNeeds }
 

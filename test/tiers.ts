@@ -57,6 +57,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
     [
       'test/features/cni/{cli/install,installation,listener,native/*,network-file,standard-plugins}.test.ts',
       'test/features/image/native/*.test.ts',
+      'test/native/*.test.ts',
       'test/features/podman/{netavark,network}.test.ts',
       'test/cli/docs.test.ts',
       'test/packaging/{deb,git}.test.ts',
@@ -77,12 +78,15 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
 /** Files that assert a rate or a delay, start many agents at once, or need a core for long. At most one other file runs alongside them. */
 export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/**/e2e/{attacks-by-bytes,cluster,kernel-notification-flood,kernel-parts,kernel-without-ipv6,names,nat}.test.ts',
+  'test/features/fast-path+policy+services/*/*.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
 
 /** Chaos judges recovery by the clock, and checks that the whole machine is left as it was. */
-export const solitaryTestGlobs: readonly string[] = ['test/simulations/chaos/e2e/*.test.ts']
+export const solitaryTestGlobs: readonly string[] = [
+  'test/simulations/chaos/{e2e,release}/*.test.ts',
+]
 
 /** Returns how many files may run at once while this one runs, itself included. */
 export function concurrencyLimitOf(file: string): number {

@@ -9,6 +9,7 @@ import { after, before, describe, it } from 'node:test'
 import { promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import { makeDeb } from '../../packaging/debian.ts'
+import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { flagNameOf } from '../../src/config/names.ts'
 import { settingsSchema } from '../all-features.ts'
 
@@ -48,9 +49,12 @@ describe('npm run deb', () => {
   })
 
   it('satisfies lintian', async () => {
-    const words = ['--allow-root', '--fail-on', 'error,warning', small]
-    const { stdout } = await run('lintian', words).catch((failed: { stdout: string }) => failed)
-    assert.equal(stdout, '')
+    // With `--show-overrides`, overridden findings would count for the exit code. So that shows only a crash.
+    const words = ['--allow-root', '--fail-on', 'none', '--show-overrides', small]
+    const { exitCode, stdout, stderr } = await runAllowingFailure(['lintian', ...words])
+    assert.equal(exitCode, 0, stdout + stderr)
+    assert.doesNotMatch(stdout, /^[^NO]: /m)
+    assert.match(stdout, /^O: starling: unusual-interpreter/m, 'lintian has read the package')
   })
 
   it('includes a man page of every command and setting, without warnings from mandoc', async () => {

@@ -1,4 +1,4 @@
-/** Compiles the CNI plugin from source and runs it directly, without a container runtime. */
+/** Runs the CNI plugin directly, without a container runtime. */
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { compileNative } from '../../../../packaging/native.ts'
+import { builtProgram } from '../../../native/programs.ts'
 
 export interface PluginResult {
   readonly exitCode: number | null
@@ -16,25 +16,11 @@ export interface PluginResult {
   readonly ms: number
 }
 
-const projectRoot = new URL('../../../..', import.meta.url).pathname
-
 export class PluginFixture {
   readonly directory = mkdtempSync(join(tmpdir(), 'starling-plugin-'))
   readonly socket = join(this.directory, 'cni.sock')
   readonly deleteQueueDirectory = join(this.directory, 'del')
-
-  async compile(): Promise<void> {
-    const { made } = await compileNative(projectRoot, this.directory)
-    const hostPlatform = `linux-${process.arch}`
-    assert.ok(
-      made.some(({ name }) => name === hostPlatform),
-      `${hostPlatform} is compiled`,
-    )
-  }
-
-  get program(): string {
-    return join(this.directory, `linux-${process.arch}`, 'starling-ipam')
-  }
+  readonly program = builtProgram('starling-ipam')
 
   /** Starts the plugin with no environment other than `env` and the socket path. */
   start(env: Readonly<Record<string, string>>, program = this.program): ChildProcess {

@@ -16,13 +16,11 @@ import {
 } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { after, afterEach, before, describe, it } from 'node:test'
-import { platforms } from '../../../../packaging/native.ts'
+import { after, afterEach, describe, it } from 'node:test'
 import { parseRawCniCall } from '../../../../src/features/cni/wire/call.ts'
 import { PluginFixture, waitForPluginToExit } from './plugin.ts'
 
 const plugin = new PluginFixture()
-before(() => plugin.compile())
 after(() => plugin.remove())
 
 const add = {
@@ -89,17 +87,6 @@ function frame(exitCode: number, answer: string | Buffer): Buffer {
 
 const errorIn = (stdout: string): { cniVersion: string; code: number; msg: string } =>
   JSON.parse(stdout) as { cniVersion: string; code: number; msg: string }
-
-describe('the compiled starling-ipam', () => {
-  it('is one static executable for each platform whose compiler is installed', () => {
-    for (const { name } of platforms) {
-      const bytes = readFileSync(join(plugin.directory, name, 'starling-ipam'))
-      assert.equal(bytes.subarray(1, 4).toString(), 'ELF', name)
-      assert.equal(bytes.readUInt16LE(18), name === 'linux-x64' ? 62 : 183, name)
-      assert.ok(!segments(bytes).includes(loaderWanted), `${name} asks for no loader`)
-    }
-  })
-})
 
 describe('starling-ipam with an agent', () => {
   it('sends its CNI_ variables, what it sees of the host, and stdin unchanged', async () => {
@@ -193,7 +180,7 @@ describe('starling-ipam with an agent', () => {
     await agent(talk)
     const program = join(plugin.directory, 'elsewhere')
     symlinkSync(plugin.program, program)
-    const copy = `${plugin.program}-copy`
+    const copy = join(plugin.directory, 'copy')
     writeFileSync(copy, readFileSync(plugin.program), { mode: 0o755 })
     writeFileSync(`${copy}.socket`, `${plugin.socket}\n`)
     const { stdout } = await plugin.run({ ...add, STARLING_CNI_SOCKET: '' }, config, copy)
@@ -276,6 +263,8 @@ describe('starling-ipam without an agent', () => {
       ['{"cniVersion":"0.3.1', '1.0.0'],
       ['{"cniVersion":"","","0.1.0"}', '1.0.0'],
       ['{"cniVersion":', '1.0.0'],
+      ['{"cniVersion":"\0.3.1"}', '1.0.0'],
+      ['{"prevResult":{"cniVersion":"0.3.0"},"cniVersion":"0.4.0"}', '0.4.0'],
       ['{}', '1.0.0'],
       ['', '1.0.0'],
       ['\0\0\0', '1.0.0'],
@@ -424,13 +413,6 @@ describe('a DEL that no agent answers', () => {
     rmSync(other, { recursive: true })
   })
 })
-
-/** Returns the segment types of an ELF file. */
-const segments = (elf: Buffer): number[] =>
-  Array.from({ length: elf.readUInt16LE(56) }, (_, at) =>
-    elf.readUInt32LE(Number(elf.readBigUInt64LE(32)) + at * elf.readUInt16LE(54)),
-  )
-const loaderWanted = 3
 
 function drip(socket: Socket): void {
   socket.write(frame(0, Buffer.alloc(200)).subarray(0, 5))

@@ -8,12 +8,14 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
+import { builtProgram } from '../../../native/programs.ts'
 import {
   addNeighbouringHosts,
   addressesBehindHost,
   canPingAddress,
 } from '../../../runtimes/neighbouring-hosts.ts'
-import { relayProgram } from './relay-program.ts'
+
+const relayProgram = builtProgram('starling-relay')
 
 const switchOn = 'sysctl -qw net.ipv6.conf.all.forwarding=1'
 const addNetwork = (bridge: string, number: number) =>

@@ -10,7 +10,9 @@ import { dirname, join } from 'node:path'
 import { json, text } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { relayProgram } from './relay-program.ts'
+import { builtProgram } from '../../../native/programs.ts'
+
+const relayProgram = builtProgram('starling-relay')
 
 function setUp(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'starling-relay-'))

@@ -7,12 +7,10 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { compileCProgram } from '../../../../simulations/lab/compiler.ts'
 import { until } from '../../../../simulations/lab/poll.ts'
+import { builtProgram } from '../../../native/programs.ts'
 
-const program = compileCProgram(
-  new URL('../../../../native/starling-supervisor.c', import.meta.url),
-)
+const program = builtProgram('starling-supervisor')
 
 function supervise(t: TestContext, script: string) {
   const cwd = mkdtempSync(join(tmpdir(), 'starling-supervisor-'))
