@@ -4,6 +4,7 @@
  */
 
 import { Packr } from 'msgpackr'
+import { throwMalformed } from './shape.ts'
 
 const packr = new Packr({ useRecords: false })
 
@@ -13,7 +14,11 @@ export const pack = (value: unknown): Uint8Array => new Uint8Array(packr.pack(va
 export const packWithHeader = (header: Uint8Array, value: unknown): Buffer =>
   Buffer.concat([header, packr.pack(value)])
 
-/**
- * Decodes MessagePack, and lets msgpackr's errors propagate. Binary fields in the result share memory with `packed`.
- */
-export const unpack = (packed: Uint8Array): unknown => packr.unpack(packed)
+/** Decodes MessagePack, or throws a `MalformedError`. Binary fields in the result share memory with `packed`. */
+export function unpack(packed: Uint8Array): unknown {
+  try {
+    return packr.unpack(packed)
+  } catch {
+    return throwMalformed('it is not MessagePack')
+  }
+}

@@ -1,6 +1,7 @@
 /** Fuzzes the base's decoders: none throws unexpectedly, and accepted values survive another round trip. */
 
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/heartbeat-frame.ts'
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import {
@@ -12,6 +13,7 @@ import {
   packOwnState,
 } from '../../src/adapters/store/state-file-codec.ts'
 import { isRecord, type RecordOrTombstone } from '../../src/core/records/record.ts'
+import type { SyncMessage } from '../../src/core/vocabulary/sync-message.ts'
 import { AddressParseCache } from '../../src/wire/address-parse-cache.ts'
 import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
 import { decodeAndVerifyEntry, decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
@@ -83,33 +85,39 @@ const carried = entries.map((entry) => ({
   remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000,
 }))
 const digest = '0123456789abcdef'
-const messages = [
-  encodeSyncMessage({ type: 'probe', root: digest }),
-  encodeSyncMessage({ type: 'buckets', root: digest, buckets: [digest, digest] }),
-  encodeSyncMessage({
-    type: 'summary',
+/** The type makes sure that each kind of message has a seed. */
+const messageSeeds: { [Message in SyncMessage as Message['type']]: Omit<Message, 'type'> } = {
+  probe: { root: digest },
+  match: { root: digest },
+  agreed: { root: digest },
+  buckets: { root: digest, buckets: [digest, digest] },
+  summary: {
     buckets: [1, 2],
     stamps: [{ id: author.id, version: [1, 1], hash: digest }],
     last: true,
-  }),
-  encodeSyncMessage({ type: 'delta', carried, want: [author.id], last: true }),
-  encodeSyncMessage({
-    type: 'nat',
-    dialled: '/ip4/10.0.1.1/tcp/7871',
-    outside: parseAddressOrThrow('203.0.113.7'),
-  }),
-  encodeSyncMessage({
-    type: 'path',
+  },
+  delta: { carried, want: [author.id], last: true },
+  welcome: { subnets: [parsePrefixOrThrow('172.16.4.0/22')] },
+  clock: { wallMs: 1_000 },
+  nat: { dialled: '/ip4/10.0.1.1/tcp/7871', outside: parseAddressOrThrow('203.0.113.7') },
+  path: {
     step: 'check',
     family: 4,
     candidate: 'wireguard',
     test: 1,
     mtu: 1_420,
     relayed: { from: author.id, to: testNode(2).id },
-  }),
-  encodeSyncMessage({ type: 'trust', digest, asks: true }),
-  encodeSyncMessage({ type: 'papers', credentials: [certificateFor(author)] }),
-]
+  },
+  trust: { digest, asks: true },
+  papers: { credentials: [certificateFor(author)] },
+  survey: { query: digest },
+  health: { query: digest, reports: [Buffer.from(digest)] },
+  'want-pages': { id: 1, lists: [{ node: author.id, name: 'names', hashes: [digest, ''] }] },
+  pages: { id: 1, lists: [[[3, '172.16.4.2 db\n172.16.4.3 web']], []], isCut: false },
+}
+const messages = Object.entries(messageSeeds).map(([type, fields]) =>
+  encodeSyncMessage({ type, ...fields } as SyncMessage),
+)
 const own = {
   entry: entries[0],
   incarnation: 3,
@@ -157,6 +165,10 @@ const credentialsText = Buffer.from(
 const packedChange = (value: unknown, random: FuzzRandom): Uint8Array =>
   random.next() < 0.5 ? pack(mutateValue(value, random)) : mutateBytes(pack(value), random)
 
+test('each seed of a message is valid', () => {
+  for (const packed of messages) assert.ok(decodeSyncMessage(packed).ok, `${unpack(packed)}`)
+})
+
 fuzz({
   envelope(random) {
     const decoded = decodeAndVerifyEntry(
@@ -166,7 +178,7 @@ fuzz({
   },
   body(random) {
     const value = unpack(encodeEntryBody(random.pick(bodies)))
-    const body = ignoreExpectedErrors([MalformedError, RangeError, Error], () =>
+    const body = ignoreExpectedErrors([MalformedError], () =>
       decodeEntryBody(packedChange(value, random), author.id, context),
     )
     if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, context), body)

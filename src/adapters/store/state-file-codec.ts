@@ -93,7 +93,7 @@ function tryUnpack(body: Uint8Array): unknown {
   try {
     return unpack(body)
   } catch {
-    // msgpackr throws on malformed input. Return undefined, and let the caller report the invalid contents.
+    // The caller reports the invalid contents.
     return undefined
   }
 }
