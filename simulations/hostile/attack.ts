@@ -12,5 +12,8 @@ process.stdin.resume().once('end', () => process.exit(0))
 // Log errors instead of exiting, so that the attack continues when a victim closes a connection.
 process.on('unhandledRejection', (reason) => console.error(`attack: ${String(reason)}`))
 process.on('uncaughtException', (error) => console.error(`attack: ${error.message}`))
-await attack(config).catch((error: unknown) => console.error(`attack: ${String(error)}`))
+await attack(config).catch((error: unknown) => {
+  console.error(error)
+  process.exit(1)
+})
 console.log(attackFinishedMessage)

@@ -8,7 +8,13 @@ import { pack } from '../../src/wire/packing.ts'
 import { badlySignedRecord, nthLastSubnet } from '../insider/record-forger.ts'
 import type { AttackerConfig } from './attacker-config.ts'
 import { type Attack, createRecordForger } from './attacks-by-record.ts'
-import { HostileMember, randomKeyPair, rpcProtocolIdOf, syncProtocolIdOf } from './member.ts'
+import {
+  HostileMember,
+  ignoreDefence,
+  randomKeyPair,
+  rpcProtocolIdOf,
+  syncProtocolIdOf,
+} from './member.ts'
 import { listenWithoutReplying, openSockets, sendSlowly } from './sockets.ts'
 
 export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
@@ -27,8 +33,8 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   },
   'oversized-messages': (config) =>
     attackEachVictim(config, async (member, connection) => {
-      await ignoreFailure(() => member.publish(randomBytes(3_000_000)))
-      await ignoreFailure(() => member.send(connection, randomBytes(200_000)))
+      await member.publish(randomBytes(3_000_000)).catch(ignoreDefence)
+      await member.send(connection, randomBytes(200_000)).catch(ignoreDefence)
       const stream = await member.openSyncStream(connection)
       // Send a length prefix that announces a frame of 2 GiB.
       stream.send(Buffer.from('8080808008', 'hex'))
@@ -54,7 +60,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     attackEachVictim(config, async (member, connection) => {
       for (const byte of [0x91, 0x81, 0xdc, 0xdf, 0xc9]) {
         await member.send(connection, Buffer.alloc(60_000, byte))
-        await ignoreFailure(() => member.publish(Buffer.alloc(16_000, byte)))
+        await member.publish(Buffer.alloc(16_000, byte)).catch(ignoreDefence)
       }
     }),
   'random-bytes': (config) =>
@@ -68,6 +74,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   'many-connections': async (config) => {
     const member = await HostileMember.start(config)
     for (const { address } of config.victims) {
+      await member.reach(address)
       await Promise.allSettled(Array.from({ length: 600 }, () => member.connect(address)))
     }
     const crowd = await Promise.all(Array.from({ length: 200 }, () => HostileMember.start(config)))
@@ -88,9 +95,19 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   'silent-seed': async ({ port, addresses: [address = ''] }) => {
     await listenWithoutReplying(address, port)
   },
+  'unsigned-stranger': async (config) => {
+    for (const { address } of config.victims) {
+      const stranger = await HostileMember.start({ ...config, token: '' })
+      const connection = await stranger.connect(address).catch(() => undefined)
+      const records = connection && (await stranger.fetchRecords(connection).catch(() => undefined))
+      if (records) throw new Error(`${address} has answered a stranger`)
+    }
+    // The same steps succeed with a certificate.
+    await attackEachVictim(config, async () => undefined)
+  },
   'slow-reader': (config) =>
     attackEachVictim(config, async (member, connection) => {
-      member.isReading = false
+      member.stopReading(connection)
       const buckets = Array.from({ length: 64 }, (_, index) => index)
       const ask = encodeSyncMessage({ type: 'summary', buckets, stamps: [], last: true })
       for (let index = 0; index < 5_000; index += 1) await member.send(connection, ask)
@@ -106,13 +123,14 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
         ),
       ])
       const open = streams.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
+      if (open.length === 0) throw new Error('the victim has accepted no stream')
       // Announce a frame of 60,000 bytes, and then trickle its content one byte at a time.
       for (const stream of open) stream.send(Buffer.from('e0d403', 'hex'))
       for (let index = 0; index < 50; index += 1) {
         await sleep(20)
         for (const stream of open) stream.send(Buffer.of(0))
       }
-      await ignoreFailure(() => member.publish(Buffer.of(1)))
+      await member.publish(Buffer.of(1)).catch(ignoreDefence)
     }),
 }
 
@@ -126,9 +144,11 @@ async function attackEachVictim(
 ): Promise<void> {
   const member = await HostileMember.start(config)
   await Promise.all(
-    config.victims.map(({ address }) =>
-      ignoreFailure(async () => attack(member, await member.connect(address))),
-    ),
+    config.victims.map(async ({ address }) => {
+      // The runner fails the case if a victim is never reached. Later rounds may find the attacker banned.
+      const connection = await member.reach(address).catch(() => undefined)
+      if (connection) await attack(member, connection).catch(ignoreDefence)
+    }),
   )
 }
 
@@ -143,11 +163,6 @@ async function floodWithSockets(
       openSockets({ host: address, port: config.port, localAddress }, count, options),
     ),
   )
-}
-
-/** Runs `attempt` and ignores failures, because disconnecting the attacker is a valid defence. */
-async function ignoreFailure(attempt: () => Promise<unknown>): Promise<void> {
-  await attempt().catch(() => undefined)
 }
 
 const waitForDrain = (stream: { onDrain(options: { signal: AbortSignal }): Promise<void> }) =>

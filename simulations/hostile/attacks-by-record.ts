@@ -1,14 +1,15 @@
 /** Attacks in which a cluster member sends well-formed messages with malicious content. */
 
+import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { createServer } from 'node:net'
 import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { type ForgedRecordAttack, insiderAttacks } from '../insider/record-attacks.ts'
 import { nthLastSubnet, RecordForger } from '../insider/record-forger.ts'
 import { parsePrefixOrThrow } from '../parse-or-throw.ts'
-import { type AttackerConfig, decoyContactedMessage } from './attacker-config.ts'
-import { credentialsFromJoinToken, HostileMember } from './member.ts'
+import type { AttackerConfig } from './attacker-config.ts'
+import { credentialsFromJoinToken, HostileMember, ignoreDefence } from './member.ts'
+import { listenWithoutReplying } from './sockets.ts'
 
 export type Attack = (config: AttackerConfig) => Promise<void>
 
@@ -24,7 +25,7 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
   ),
   'addresses-of-a-victim': createForgeryAttack((config) => {
     const [, sink = ''] = config.addresses
-    for (const port of [config.port, 80]) listenAsDecoy(sink, port)
+    for (const port of [config.port, 80]) void listenWithoutReplying(sink, port)
     return ({ forge }) =>
       Array.from({ length: 60 }, (_, index) =>
         forge.record(forge.newKeys(), {
@@ -69,8 +70,9 @@ function createForgeryAttack(
     const [first] = connections
     if (!first) throw new Error('no victim answers')
     const known = await member.fetchRecords(first)
-    const victims = config.victims.flatMap(
-      ({ name }) => known.find((record) => record.name === name) ?? [],
+    const victims = config.victims.map(
+      ({ name }) =>
+        known.find((record) => record.name === name) ?? assert.fail(`no record of ${name}`),
     )
     const latestEntryOf: Parameters<ForgedRecordAttack>[0]['latestEntryOf'] = (node) =>
       member.received.get(node)
@@ -87,11 +89,11 @@ function createForgeryAttack(
     for (const part of inBatches(make(context))) {
       last = part.at(-1)
       for (const connection of connections) {
-        // Ignore send errors, because disconnecting the attacker is a valid defence.
-        await member.sendEntries(connection, part).catch(() => undefined)
+        await member.sendEntries(connection, part).catch(ignoreDefence)
       }
     }
-    if (last) await member.publish(last.envelope).catch(() => undefined)
+    if (!last) throw new Error('the attack has forged nothing')
+    await member.publish(last.envelope).catch(ignoreDefence)
   }
 }
 
@@ -106,9 +108,7 @@ function* inBatches(entries: Iterable<SignedEntry>): Iterable<SignedEntry[]> {
 }
 
 async function connectToVictims(config: AttackerConfig, member: HostileMember) {
-  const tries = await Promise.allSettled(
-    config.victims.map(({ address }) => member.connect(address)),
-  )
+  const tries = await Promise.allSettled(config.victims.map(({ address }) => member.reach(address)))
   return tries.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
 }
 
@@ -122,12 +122,7 @@ async function replayEntries(config: AttackerConfig): Promise<void> {
   const entries = [...member.received.values()]
   for (let round = 0; round < 40; round += 1) {
     for (const connection of connections) {
-      await member.sendEntries(connection, entries).catch(() => undefined)
+      await member.sendEntries(connection, entries).catch(ignoreDefence)
     }
   }
-}
-
-/** Poses as a third party that agents could be tricked into dialling, and reports every connection that it receives. */
-function listenAsDecoy(host: string, port: number): void {
-  createServer(() => console.log(decoyContactedMessage)).listen(port, host)
 }

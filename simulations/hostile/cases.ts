@@ -2,8 +2,8 @@
 
 /** The checks and measurements that a test case can run on the cluster after an attack. */
 export interface PostAttackObservations {
-  /** How many connections agents were tricked into making to a third party outside the cluster. */
-  readonly decoyConnections: number
+  /** Checks that no agent has connected to the attacker's decoy, although a host can. Returns failure messages. */
+  checkDecoyIsLeftAlone(): Promise<readonly string[]>
   /** Returns a failure message for each agent that has not banned the sender of forged signatures. */
   checkAttackerBanned(): readonly string[]
   /** Returns the largest number of routes in any honest host's kernel. */
@@ -35,11 +35,10 @@ export interface AttackCase {
   readonly defendedBy: 'core' | 'transport'
   /** Whether the cluster has a key, and whether the attacker knows it. */
   readonly key: 'none' | 'stolen' | 'unknown'
-  /**
-   * Set if the cluster requires certificates. `member` gives the attacker a valid certificate, and `stranger` gives it
-   * none.
-   */
-  readonly attackerAdmission?: 'member' | 'stranger'
+  /** Set if the cluster requires certificates. The attacker then gets a join token. */
+  readonly requiresCertificates?: true
+  /** Set if the attacker only waits for a victim to connect. */
+  readonly isPassive?: true
   /** The attack to run, by default `name`. Set it if several cases use the same attack. */
   readonly attack?: string
   /** If set, the agent on the last victim host is stopped before the attack and restarted afterwards. */
@@ -175,6 +174,8 @@ export const attackCases: readonly AttackCase[] = [
     guarantee: '9,000 tombstones of nobody cost neither memory nor the next start',
     // This attack sends 9,000 tombstones. Allow extra memory, because the agent decodes them all and stores 8,192.
     growthMbMax: 150,
+    check: async (observations) =>
+      (await observations.maxTombstoneCount()) > 100 ? [] : ['the tombstones have not arrived'],
     defendedBy: 'core',
     ...withoutClusterKey,
   },
@@ -189,6 +190,8 @@ export const attackCases: readonly AttackCase[] = [
     growthMbMax: 200,
     check: async (observations) => {
       const count = await observations.maxRouteCount()
+      // This also shows that agents accept the records of the forger, which all these attacks use.
+      if (count < 100) return ['the identities have not arrived']
       // The most routes that a kernel should have: the agent's default limit of 4,096 announced prefixes, plus the
       // pool's 1,024 subnets.
       return count > 4_096 + 1_024 ? [`a kernel has ${count} routes`] : []
@@ -215,10 +218,7 @@ export const attackCases: readonly AttackCase[] = [
     sharedCluster: 'bytes',
     guarantee: 'no record makes agents connect to an address outside of the cluster’s networks',
     defendedBy: 'transport',
-    check: async (observations) =>
-      observations.decoyConnections > 0
-        ? [`agents connected ${observations.decoyConnections} times to a stranger's address`]
-        : [],
+    check: (observations) => observations.checkDecoyIsLeftAlone(),
     ...withoutClusterKey,
   },
   {
@@ -305,6 +305,7 @@ export const attackCases: readonly AttackCase[] = [
     sharedCluster: 'sockets',
     guarantee: 'a seed that answers TCP and no handshake is no reason to claim alone',
     defendedBy: 'transport',
+    isPassive: true,
     check: (observations) => observations.checkLoneHostDoesNotClaim(),
     ...withUnknownKey,
   },
@@ -315,7 +316,7 @@ export const attackCases: readonly AttackCase[] = [
     guarantee: 'a member that the operator admitted takes no confirmed subnet by its word',
     defendedBy: 'core',
     needsProtectedClaims: true,
-    attackerAdmission: 'member',
+    requiresCertificates: true,
     ...withoutClusterKey,
   },
   {
@@ -325,16 +326,15 @@ export const attackCases: readonly AttackCase[] = [
     guarantee: 'nor does it put out hosts that are connected to each other',
     defendedBy: 'core',
     needsProtectedClaims: true,
-    attackerAdmission: 'member',
+    requiresCertificates: true,
     ...withoutClusterKey,
   },
   {
     name: 'unsigned-stranger',
     sharedCluster: 'signed',
-    attack: 'backdated-claim',
     guarantee: 'who has no certificate gets no connection',
     defendedBy: 'transport',
-    attackerAdmission: 'stranger',
+    requiresCertificates: true,
     ...withoutClusterKey,
   },
   {
@@ -343,7 +343,7 @@ export const attackCases: readonly AttackCase[] = [
     attack: 'many-identities',
     guarantee: 'identities that the operator did not admit are not heard, whoever brings them',
     defendedBy: 'core',
-    attackerAdmission: 'member',
+    requiresCertificates: true,
     check: async (observations) => {
       const count = await observations.maxRouteCount()
       return count > 10 ? [`a kernel has ${count} routes`] : []
@@ -357,7 +357,7 @@ export const attackCases: readonly AttackCase[] = [
     guarantee: 'nor are the ends of nodes that the operator never admitted',
     defendedBy: 'core',
     growthMbMax: 150,
-    attackerAdmission: 'member',
+    requiresCertificates: true,
     check: async (observations) => {
       const count = await observations.maxTombstoneCount()
       return count > 10 ? [`an agent remembers ${count} tombstones`] : []

@@ -12,12 +12,13 @@ import {
 } from '../../src/adapters/libp2p/node.ts'
 import { readFrames } from '../../src/adapters/libp2p/read-frames.ts'
 import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
+import { supersedes } from '../../src/core/records/record-map.ts'
 import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
 import { decodeSyncMessage, encodeSyncMessage } from '../../src/wire/codec.ts'
 import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
-import { poll } from '../lab/poll.ts'
-import type { AttackerConfig } from './attacker-config.ts'
+import { poll, until } from '../lab/poll.ts'
+import { type AttackerConfig, victimReachedMessage } from './attacker-config.ts'
 
 type FramedStream = ReturnType<typeof lpStream>
 
@@ -33,6 +34,15 @@ export function credentialsFromJoinToken({ token }: AttackerConfig, { id }: KeyP
 
 export const randomKeyPair = (): KeyPair => keyPairFromSeed(randomBytes(32))
 
+/** Ignores the errors of a victim that disconnects or stalls, which are valid defences. Rethrows all others. */
+export function ignoreDefence(error: unknown): void {
+  // libp2p rejects a wait with the event of a stream that closes.
+  if (error instanceof Event && error.type === 'close') return
+  const ofDefence =
+    /^(Abort|Connection|Muxer|Stream|Timeout|UnexpectedEOF)\w*Error|ECONNRESET|EPIPE|NoPeersSubscribed/
+  if (!ofDefence.test(`${error}`)) throw error
+}
+
 export class HostileMember {
   readonly keys: KeyPair
   readonly node: Libp2pNode
@@ -40,9 +50,8 @@ export class HostileMember {
   readonly connections: Connection[] = []
   /** Each node's latest record or tombstone, as received from the victims in sync exchanges. */
   readonly received = new Map<NodeId, SignedEntry>()
-  /** If false, the attacker neither reads nor answers messages, so they queue up at the victims. */
-  isReading = true
-  #completedSyncs = 0
+  readonly #incomingStreams = new Map<Connection, Stream>()
+  readonly #answered = new Set<Connection>()
   readonly #outgoingStreams = new Map<Connection, Promise<FramedStream>>()
 
   private constructor(keys: KeyPair, node: Libp2pNode, config: AttackerConfig) {
@@ -102,6 +111,14 @@ export class HostileMember {
     return connection
   }
 
+  /** Connects, and reports the victim as reached if it answers an honest request. */
+  async reach(victim: string): Promise<Connection> {
+    const connection = await this.connect(victim)
+    await this.#fetchBucket(connection, 0)
+    console.log(victimReachedMessage(victim))
+    return connection
+  }
+
   openSyncStream(connection: Connection): Promise<Stream> {
     return connection.newStream(syncProtocolIdOf(this.config), {
       signal: AbortSignal.timeout(timeoutMs),
@@ -155,16 +172,28 @@ export class HostileMember {
 
   /** Returns the records of all nodes that the victim knows. */
   async fetchRecords(connection: Connection): Promise<NodeRecord[]> {
-    const before = this.#completedSyncs
-    const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
-    const message = { type: 'summary', buckets, stamps: [], last: true } as const
-    await this.send(connection, encodeSyncMessage(message))
-    await poll(() => this.#completedSyncs > before, timeoutMs, { pauseMs: 20 })
+    // After a flood, all buckets together would not fit into the victim's send queue.
+    for (let bucket = 0; bucket < syncLimits.buckets; bucket += 1)
+      await this.#fetchBucket(connection, bucket)
     return [...this.received.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
+  }
+
+  /** Stops reading from a victim that has answered, so that its messages queue up there. */
+  stopReading(connection: Connection): void {
+    this.#incomingStreams.get(connection)?.pause()
   }
 
   async stop(): Promise<void> {
     await this.node.stop()
+  }
+
+  async #fetchBucket(connection: Connection, bucket: number): Promise<void> {
+    this.#answered.delete(connection)
+    const message = { type: 'summary', buckets: [bucket], stamps: [], last: true } as const
+    await this.send(connection, encodeSyncMessage(message))
+    await until('the victim answers', () => this.#answered.has(connection), timeoutMs, {
+      pauseMs: 2,
+    })
   }
 
   /** Waits until a peer has subscribed to the gossip topic. Gives up if all connections have closed. */
@@ -177,7 +206,7 @@ export class HostileMember {
   }
 
   #handleSyncStream(stream: Stream, connection: Connection): void {
-    if (!this.isReading) return stream.pause()
+    this.#incomingStreams.set(connection, stream)
     void readFrames(stream, (frame) => {
       const beat = decodeHeartbeat(frame)
       if (beat?.isPing) {
@@ -188,8 +217,12 @@ export class HostileMember {
       }
       const decoded = decodeSyncMessage(frame)
       if (!decoded.ok || decoded.value.type !== 'delta') return
-      for (const { entry } of decoded.value.carried) this.received.set(entry.body.origin, entry)
-      if (decoded.value.last) this.#completedSyncs += 1
+      for (const { entry } of decoded.value.carried) {
+        // A victim also sends outdated tombstones, as proof of their fences.
+        const known = this.received.get(entry.body.origin)
+        if (!known || supersedes(entry, known)) this.received.set(entry.body.origin, entry)
+      }
+      if (decoded.value.last) this.#answered.add(connection)
     })
   }
 }

@@ -1,8 +1,6 @@
 /** Runs attacks in a lab with honest hosts and one attacker, and checks that the honest hosts are unharmed. */
 
-import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { createJoinToken, formatJoinToken, formatOperatorKey } from '../../src/wire/credential.ts'
@@ -12,13 +10,10 @@ import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { Lab } from '../lab/lab.ts'
 import { poll } from '../lab/poll.ts'
 import { readProcessMetric, residentBytes } from '../lab/processes.ts'
+import { run } from '../lab/programs.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { parsePrefixOrThrow } from '../parse-or-throw.ts'
-import {
-  type AttackerConfig,
-  attackFinishedMessage,
-  decoyContactedMessage,
-} from './attacker-config.ts'
+import { Attacker } from './attacker.ts'
 import type { AttackCase, PostAttackObservations } from './cases.ts'
 
 export interface AttackResult {
@@ -35,16 +30,10 @@ export interface AttackResult {
  * attacker can count the connections that agents are tricked into making.
  */
 const decoyAddress = '203.0.113.9'
-const attackProgram = new URL('attack.ts', import.meta.url).pathname
 const testClusterKey = '5a'.repeat(32)
 const port = 7_871
 const honestHostCount = 3
 const growthMbMax = 80
-/**
- * How long to wait for an attack to finish. If it takes longer, the test assumes that the victims have stalled the
- * attacker, and carries on.
- */
-const attackMsMax = 90_000
 /** How long to wait after an attack, so that the agents can read everything that the attacker sent. */
 const settleMs = 1_000
 const tenureMs = 3_000
@@ -82,11 +71,9 @@ class AttackRunner implements PostAttackObservations {
   readonly #cases: readonly AttackCase[]
   #currentCase: AttackCase
   readonly #honestHosts: LabHost[] = []
-  #attacker: ChildProcess | undefined
-  #attackerHost: LabHost | undefined
+  #attacker: Attacker | undefined
   readonly #newcomers: LabHost[] = []
   readonly #operator = keyPairFromSeed(randomBytes(32))
-  decoyConnections = 0
 
   constructor(lab: Lab, cases: readonly [AttackCase, ...AttackCase[]]) {
     this.#lab = lab
@@ -99,7 +86,6 @@ class AttackRunner implements PostAttackObservations {
     const outcomes: AttackResult[] = []
     for (const one of this.#cases) {
       this.#currentCase = one
-      this.decoyConnections = 0
       outcomes.push(await this.#runCase(before, one === this.#cases.at(-1)))
       this.killAttacker()
     }
@@ -112,18 +98,22 @@ class AttackRunner implements PostAttackObservations {
    */
   async #runCase({ subnets }: Pick<Baseline, 'subnets'>, isLast: boolean): Promise<AttackResult> {
     const before = { subnets, residentMb: this.#measureResidentMb() }
+    const attackerHost = await this.#addAttackerHost()
     const monitors = await Promise.all(
       this.#honestHosts.map(({ namespace }) => RouteMonitor.start(namespace)),
     )
     const absent = this.#currentCase.stopsLastVictim ? this.#honestHosts.at(-1) : undefined
     await absent?.stopAgent()
-    const attackMs = await this.#runAttack()
+    this.#attacker = this.#startAttack(attackerHost)
+    const attackMs = await this.#attacker.attackMs
     await sleep(this.#currentCase.needsProtectedClaims ? conflictResolutionMs : settleMs)
     const after = absent?.logLines.length ?? 0
     await absent?.startAgent(this.#agentFlags)
     await absent?.waitForNote('in-sync', { after, timeoutMs: joinMsMax })
     const residentMb = this.#largestMemoryGrowth(before)
+    const victims = this.#honestHosts.filter((host) => host !== absent)
     const failures = [
+      ...this.#attacker.checkHasReached(this.#currentCase.isPassive ? [] : victims),
       ...this.#checkMemoryGrowth(residentMb),
       ...(isLast || this.#currentCase.checksNewHostJoins
         ? await this.#checkNewHostJoins(before)
@@ -140,6 +130,14 @@ class AttackRunner implements PostAttackObservations {
     return { failures, attackMs, residentMb }
   }
 
+  async checkDecoyIsLeftAlone(): Promise<readonly string[]> {
+    const isContacted = () => this.#attacker?.isDecoyContacted
+    if (isContacted()) return ["an agent has connected to a stranger's address"]
+    const connect = ['bash', '-c', `: < /dev/tcp/${decoyAddress}/${port}`]
+    await run(['ip', 'netns', 'exec', this.#honestHosts[0]?.namespace ?? '', ...connect])
+    return (await poll(isContacted, joinMsMax)) ? [] : ['the decoy reports no connection']
+  }
+
   checkAttackerBanned(): readonly string[] {
     return this.#honestHosts
       .filter(
@@ -153,7 +151,7 @@ class AttackRunner implements PostAttackObservations {
 
   async checkLoneHostDoesNotClaim(): Promise<readonly string[]> {
     const host = await this.#lab.addHost('lone')
-    const seed = this.#attackerHost?.address ?? ''
+    const seed = this.#attacker?.host.address ?? ''
     const key = this.#keyOptions
     await host.startAgent(['--seed', seed, '--join-timeout-ms', '4s', ...key])
     // Wait for the host's decision after `--join-timeout-ms` expires. It logs `join-held` if it keeps waiting for its
@@ -161,6 +159,7 @@ class AttackRunner implements PostAttackObservations {
     const decided = ({ code }: LogLine) => code === 'join-held' || code === 'claim-confirmed'
     await host.waitForLogLine('it waits, or claims', decided, { timeoutMs: joinMsMax })
     await sleep(settleMs)
+    if (!this.#attacker?.isDecoyContacted) return ['the host has not called its seed']
     const [subnet] = await subnetsOf(host)
     return subnet ? [`a host whose seed is silent took ${subnet} alone`] : []
   }
@@ -191,6 +190,7 @@ class AttackRunner implements PostAttackObservations {
     )
     return printed.flatMap(([verb, result]) => {
       const text = typeof result === 'object' ? result.stdout : ''
+      if (text === '') return [`starling ${verb} prints nothing`]
       return /[^\P{C}\n]/u.test(text) ? [`starling ${verb} prints what a terminal obeys`] : []
     })
   }
@@ -208,7 +208,7 @@ class AttackRunner implements PostAttackObservations {
   }
 
   killAttacker(): void {
-    this.#attacker?.kill('SIGKILL')
+    this.#attacker?.kill()
   }
 
   get #needsProtectedClaims(): boolean {
@@ -231,7 +231,7 @@ class AttackRunner implements PostAttackObservations {
 
   /** The agent flags for joining a cluster that requires certificates. Empty if this case uses no certificates. */
   get #certificateFlags(): readonly string[] {
-    if (!this.#currentCase.attackerAdmission) return []
+    if (!this.#currentCase.requiresCertificates) return []
     const operator = formatOperatorKey(this.#operator.publicKey)
     return ['--operator-key', operator, '--join-token', this.#newJoinToken()]
   }
@@ -251,12 +251,6 @@ class AttackRunner implements PostAttackObservations {
     for (let index = 0; index < honestHostCount; index += 1) {
       this.#honestHosts.push(await this.#lab.addHost())
     }
-    const attacker = await this.#lab.addHost('attacker')
-    this.#attackerHost = attacker
-    await ip(`-n ${attacker.namespace} addr add ${decoyAddress}/32 dev lo`)
-    for (const host of this.#honestHosts) {
-      await ip(`-n ${host.namespace} route add ${decoyAddress} via ${attacker.address}`)
-    }
     const subnets = new Map<LabHost, string>()
     await Promise.all(
       this.#honestHosts.map(async (host) => {
@@ -274,34 +268,28 @@ class AttackRunner implements PostAttackObservations {
     return new Map(this.#honestHosts.map((host) => [host, residentMbOf(host)]))
   }
 
-  async #runAttack(): Promise<number | undefined> {
-    const from = performance.now()
-    const host = this.#attackerHost
-    if (!host) throw new Error('there is no attacker')
-    const config: AttackerConfig = {
+  /** Each attack comes from a new host, because the victims may have banned the address of the last. */
+  async #addAttackerHost(): Promise<LabHost> {
+    const attacker = await this.#lab.addHost(
+      `attacker${this.#cases.indexOf(this.#currentCase) + 1}`,
+    )
+    await ip(`-n ${attacker.namespace} addr add ${decoyAddress}/32 dev lo`)
+    for (const host of this.#honestHosts) {
+      await ip(`-n ${host.namespace} route replace ${decoyAddress} via ${attacker.address}`)
+    }
+    return attacker
+  }
+
+  #startAttack(host: LabHost): Attacker {
+    return new Attacker(host, {
       attack: this.#currentCase.attack ?? this.#currentCase.name,
       cluster: 'starling',
       port,
-      token:
-        this.#currentCase.attackerAdmission &&
-        (this.#currentCase.attackerAdmission === 'member' ? this.#newJoinToken() : ''),
+      token: this.#currentCase.requiresCertificates && this.#newJoinToken(),
       clusterKey: this.#currentCase.key === 'stolen' ? testClusterKey : undefined,
       addresses: [host.address, decoyAddress],
       victims: this.#honestHosts.map(({ name, address }) => ({ name, address })),
-    }
-    const words = ['netns', 'exec', host.namespace, process.execPath, attackProgram]
-    const attacker = spawn('ip', [...words, JSON.stringify(config)], {
-      stdio: ['pipe', 'pipe', 'inherit'],
     })
-    this.#attacker = attacker
-    const { promise, resolve } = Promise.withResolvers<number>()
-    const ended = () => resolve(Math.round(performance.now() - from))
-    createInterface({ input: attacker.stdout }).on('line', (line) => {
-      if (line === attackFinishedMessage) ended()
-      if (line === decoyContactedMessage) this.decoyConnections += 1
-    })
-    attacker.once('exit', ended)
-    return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
   }
 
   #largestMemoryGrowth({ residentMb }: Baseline): AttackResult['residentMb'] {

@@ -1,6 +1,7 @@
 /** Opens TCP connections that never complete the agents' handshake. They send nothing, or send very slowly. */
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
+import { decoyContactedMessage, victimReachedMessage } from './attacker-config.ts'
 
 export interface SocketTarget {
   readonly host: string
@@ -33,6 +34,7 @@ export function openSockets(
       if (waiting === 0) resolve()
     }
     socket.once('connect', () => {
+      if (first) console.log(victimReachedMessage(target.host))
       settle()
       opened(socket)
     })
@@ -53,9 +55,9 @@ export function sendSlowly(socket: Socket, everyMs = 500): void {
   socket.once('close', () => clearInterval(timer))
 }
 
-/** Accepts connections but never sends anything. */
+/** Accepts and reports connections, but never sends anything. */
 export async function listenWithoutReplying(host: string, port: number): Promise<Server> {
-  const server = createServer(() => undefined)
+  const server = createServer(() => console.log(decoyContactedMessage))
   await new Promise<void>((resolve) => server.listen(port, host, resolve))
   return server
 }
