@@ -61,6 +61,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
       })
     }
 
+    await until('packets pass without the rule', () => canPing(far, near))
     await runShellCommand(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
     await forwardShows(host, /-j DROP\n-A FORWARD -j STARLING-PASS/)
     assert.equal(await canPing(far, near), false)

@@ -138,12 +138,13 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
       ),
     )
     const own = subnet.replace('.0/22', '.1')
+    const send = `bash -c 'echo hello > /dev/udp/${target.address}/7'`
     for (const command of [
       'ip link add sx type vxlan dstport 4790 external gpe',
       'ip link set sx up',
       `ip addr add ${own}/32 dev lo`,
       `ip route add ${target.address} encap ip id 83 dst 10.1.0.71 ttl 64 dev sx src ${own}`,
-      `bash -c 'echo hello > /dev/udp/${target.address}/7'`,
+      send,
     ]) {
       await runShellCommand(stranger, command)
     }
@@ -156,6 +157,14 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
     assert.equal(await arrived(), before + 1)
     assert.ok(await reaches(member, target.address))
     assert.equal(await arrived(), before + 2)
+
+    await first.stopAgent('SIGKILL')
+    await runShellCommand(first, `nft flush ruleset; ip route replace ${own} dev starling-x`)
+    await runShellCommand(stranger, send)
+    await until(
+      "the stranger's packet arrives without the guard",
+      async () => (await arrived()) === before + 3,
+    )
   }))
 
 test('agents that restart lose no packet, and the firewall guard is restored when others remove it', () =>

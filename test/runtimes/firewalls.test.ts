@@ -130,6 +130,8 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
         [web1, 'db', 'app'].map((name) => addressOf(h1, name)),
       )
       await eventually(h1, `docker exec ${web1} ${fetch(`${sites[0].address}:8002`)}`)
+      for (const [name, own] of Object.entries({ db, app }))
+        await until(`${name} can call and answer`, () => calls(h1, name, own))
       const answers = await Promise.all([
         ...[db, app].map((target) => calls(h1, web1, target)),
         ...['db', 'app'].map((name) => calls(h1, name, web)),

@@ -2,7 +2,7 @@
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/lab.ts'
-import { runShellCommand } from '../e2e/lab.ts'
+import { runShellCommand, until } from '../e2e/lab.ts'
 
 /**
  * The addresses of a test machine on the host's second interface. Only the `plant` address is in a network that the
@@ -44,6 +44,9 @@ export async function addNeighbouringHosts(
     sysctl -qw net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0
     ip route add default via ${host.address}; ip route add default via fd00:1::1`,
   )
+  // Otherwise a host would also seem closed if these machines were not connected.
+  for (const address of [neighbour.address, 'fd00:1::9', ...Object.values(addressesBehindHost)])
+    await until(`the host reaches ${address}`, () => canPingAddress(host, address))
   return { neighbour, office }
 }
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runShellCommand, withLab } from '../../../e2e/lab.ts'
+import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
 import { ComposeLab, formCluster, outsideAddress } from './hosts.ts'
@@ -57,8 +57,12 @@ test('a project across two hosts', (t) =>
       site.router,
       `nft 'table ip seen { chain input { type filter hook input priority 0; ip daddr ${outsideAddress} counter; }; }'`,
     )
-    const assertNothingEscaped = async () =>
-      assert.match(await runShellCommand(site.router, 'nft list table ip seen'), /packets 0 /)
+    const listSeen = () => runShellCommand(site.router, 'nft list table ip seen')
+    await h2.sh(`echo > /dev/udp/${outsideAddress}/9`)
+    await until("the router counts a host's packet", async () =>
+      /packets 1 /.test(await listSeen()),
+    )
+    const assertNothingEscaped = async () => assert.match(await listSeen(), /packets 1 /)
     await h2.sh(
       'cd shop; docker compose up -d db; docker exec shop-db-1 touch /data/row /anonymous/row',
     )
@@ -121,6 +125,7 @@ test('a project across two hosts', (t) =>
       async () => {
         await assertNothingEscaped()
         await h1.sh(`docker exec shop-web-1 ping -c 1 ${h1.host.address}`)
+        await h2.sh('docker exec shop-db-1 ping -c 1 127.0.0.1')
         assert.ok(!(await h2.succeeds(`docker exec shop-db-1 ping -c 1 -W 1 ${h2.host.address}`)))
       },
     )

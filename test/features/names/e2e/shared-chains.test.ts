@@ -18,8 +18,9 @@ const options = ['--masquerade', '--open-forward', '--dns', '--dns-resolver', '1
 
 /** Counts what has got past all rules of ours, and should not have. */
 const witness = `table inet witness {
-  counter tried {}; counter unguarded {}; counter refused {}
-  chain first { type filter hook prerouting priority -500; udp sport 5555 counter name tried; }
+  counter queried {}; counter knocked {}; counter unguarded {}; counter refused {}
+  chain first { type filter hook prerouting priority -500; udp sport != 5555 return
+    udp dport 53 counter name queried; udp dport 4790 counter name knocked; }
   chain in { type filter hook input priority 500; udp sport 5555 udp dport 4790 counter name unguarded; }
   chain out { type filter hook postrouting priority 500; oifname starling0 icmp type destination-unreachable counter name refused; }
 }`
@@ -82,7 +83,8 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
     const queries = await sendEveryMs(container.namespace, near.at(4, 1), 53)
     const stranger = await sendEveryMs(host.switch, '10.1.0.71', 4790)
     const assertNothingSlipped = async (): Promise<void> => {
-      assert.ok((await countOf(host, 'tried')) > 100)
+      for (const attempts of ['queried', 'knocked'])
+        assert.ok((await countOf(host, attempts)) > 100, attempts)
       assert.deepEqual([await countOf(host, 'unguarded'), await countOf(host, 'refused')], [0, 0])
     }
 

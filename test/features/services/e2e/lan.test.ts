@@ -71,6 +71,7 @@ test('a LAN address', (t) =>
         for (const [at, to] of addresses.entries()) {
           for (const isUdp of [false, true])
             assert.equal(await client.call(to, { count: 30, isUdp }), `a<${clientAddresses[at]}`)
+          assert.match(await client.call(to.replace('200', '71'), { port: 81 }), /^h1</)
           assert.equal(await client.call(to, { port: 81 }), 'ECONNREFUSED')
           for (const caller of [own, a.peer, b.peer])
             assert.match(await caller.call(to), /^a<(?!.*[.:]200$)/)
