@@ -19,7 +19,7 @@ import { type PodPlacement, PolicyTestbed } from './testbed.ts'
  * One JSON line of the input file. It describes a test step from Cyclonus, a NetworkPolicy test generator. Pod names
  * have the form NAMESPACE/NAME.
  */
-interface CyclonusStep extends Pick<KubernetesClusterState, 'namespaces'> {
+export interface CyclonusStep extends Pick<KubernetesClusterState, 'namespaces'> {
   readonly policies: KubernetesClusterState['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]

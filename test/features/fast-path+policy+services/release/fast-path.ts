@@ -3,11 +3,9 @@
 import { test } from 'node:test'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { startCluster } from './cluster.ts'
+import { startCluster } from '../cluster.ts'
 import { testChanges } from './host-changes.ts'
-import { testPods } from './pods.ts'
 import { testScope } from './scope.ts'
-import { testPromises } from './security.ts'
 
 test('hosts with the fast path', (t) =>
   withLab('fast-path', async (lab) => {
@@ -15,7 +13,4 @@ test('hosts with the fast path', (t) =>
     const cluster = await startCluster(lab)
     await testScope(t, cluster)
     await testChanges(t, cluster)
-    await testPromises(t, cluster)
-    for (const host of lab.hosts) await host.stopAgent('SIGKILL')
-    await testPods(t, lab)
   }))

@@ -6,12 +6,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { runShellCommand, until } from '../../../e2e/lab.ts'
 import { waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { type FastCluster, isolatingFlags, restartAgents, startAgent } from './cluster.ts'
-import { closeAll, connect } from './containers.ts'
-import { assertOnOrdinaryPath, nft, waitUntilOffloaded } from './observer.ts'
-import { waitForProgress } from './talker.ts'
+import { type FastCluster, isolatingFlags, restartAgents, startAgent } from '../cluster.ts'
+import { closeAll, connect } from '../containers.ts'
+import { assertOnOrdinaryPath, nft, waitUntilOffloaded } from '../observer.ts'
+import { waitForProgress } from '../talker.ts'
 
-/** Leaves all hosts on one LAN, and the first two with isolation, because an agent's start is slow in the emulator. */
 export async function testChanges(t: TestContext, cluster: FastCluster): Promise<void> {
   const { lab, hosts, router, first, near, far } = cluster
   const idle = await connect(first, far, ['tcp'])

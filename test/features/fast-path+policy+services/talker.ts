@@ -1,10 +1,10 @@
 /** A program in a network namespace that keeps connections busy, and counts what arrives. */
 
 import assert from 'node:assert/strict'
-import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
-import { coalesceRuns } from '../../../../src/ports/coalesce-runs.ts'
-import { until } from '../../../e2e/lab.ts'
-import { plaintextCanary } from '../../../e2e/plaintext-detector.ts'
+import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
+import { coalesceRuns } from '../../../src/ports/coalesce-runs.ts'
+import { until } from '../../e2e/lab.ts'
+import { plaintextCanary } from '../../e2e/plaintext-detector.ts'
 
 export interface ConnectionRequest {
   /** `one-way` is UDP that gets no answers after the first few. */

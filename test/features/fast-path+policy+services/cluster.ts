@@ -1,12 +1,12 @@
 /** Three hosts with the fast path and one container each. The first two share a LAN, and the third is behind a router. */
 
 import { writeFile } from 'node:fs/promises'
-import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { ip } from '../../../../simulations/lab/iproute.ts'
-import type { Lab } from '../../../../simulations/lab/lab.ts'
-import { keyFileOf, settingsFileOf, writeSettings } from '../../../e2e/backups.ts'
-import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { setBridgeNetfilter } from '../../services/containers.ts'
+import type { LabHost } from '../../../simulations/lab/host.ts'
+import { ip } from '../../../simulations/lab/iproute.ts'
+import type { Lab } from '../../../simulations/lab/lab.ts'
+import { keyFileOf, settingsFileOf, writeSettings } from '../../e2e/backups.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../e2e/pair.ts'
+import { setBridgeNetfilter } from '../services/containers.ts'
 import { inJob, startContainer, type TalkingContainer } from './containers.ts'
 import { addObserver } from './observer.ts'
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
-import { until } from '../../../e2e/lab.ts'
+import type { LabHost } from '../../../simulations/lab/host.ts'
+import { runInNamespace } from '../../../simulations/lab/iproute.ts'
+import { until } from '../../e2e/lab.ts'
 import { type Connection, progressOf, waitForProgress } from './talker.ts'
 
 export const nft = (host: Pick<LabHost, 'namespace'>, script: string): Promise<string> =>

@@ -1,24 +1,43 @@
 /** Tests that isolation, encryption and lock-outs hold for connections on the fast path. */
 
 import assert from 'node:assert/strict'
-import type { TestContext } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ip } from '../../../../simulations/lab/iproute.ts'
+import { run } from '../../../../simulations/lab/programs.ts'
 import { rotateKey } from '../../../e2e/backups.ts'
-import { runShellCommand, until } from '../../../e2e/lab.ts'
+import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import { startPlaintextDetector } from '../../../e2e/plaintext-detector.ts'
-import { type FastCluster, isolatingFlags, restartAgents, startAgent } from './cluster.ts'
-import { closeAll, connect, inJob, startContainer } from './containers.ts'
+import {
+  type FastCluster,
+  isolatingFlags,
+  restartAgents,
+  startAgent,
+  startCluster,
+} from '../cluster.ts'
+import { closeAll, connect, inJob, startContainer } from '../containers.ts'
 import {
   assertEndWithinTwoSeconds,
   assertOnOrdinaryPath,
   nft,
   waitUntilOffloaded,
-} from './observer.ts'
-import { progressOf } from './talker.ts'
+} from '../observer.ts'
+import { progressOf, waitForProgress } from '../talker.ts'
+import { testFirewall } from './firewall.ts'
 
-/** Needs the cluster as `testChanges` leaves it. */
-export async function testPromises(t: TestContext, cluster: FastCluster): Promise<void> {
+test('hosts with the fast path', (t) =>
+  withLab('fast-path-security', async (lab) => {
+    await run(['modprobe', 'br_netfilter'])
+    const cluster = await startCluster(lab)
+    await testFirewall(t, cluster)
+    const connections = await connect(cluster.first, cluster.near)
+    await restartAgents([cluster.first.host, cluster.near.host], isolatingFlags)
+    await waitUntilOffloaded(cluster.hosts, connections)
+    await closeAll(connections)
+    await testPromises(t, cluster)
+  }))
+
+async function testPromises(t: TestContext, cluster: FastCluster): Promise<void> {
   const { lab, hosts, first, near, far } = cluster
 
   await t.test("a container cannot send in its neighbour's flow", async () => {
@@ -37,7 +56,14 @@ export async function testPromises(t: TestContext, cluster: FastCluster): Promis
     }
     await sleep(1_000)
     assert.deepEqual(await progressOf(streams), before)
+    assert.match(
+      await runShellCommand(forger, 'cat /proc/net/snmp'),
+      /^Udp:( \d+){3} [1-9]/m,
+      'it has sent',
+    )
     await forger.stop()
+    for (const each of streams) await each.setIdle(false)
+    await waitForProgress(streams)
     await closeAll(streams)
   })
 

@@ -2,9 +2,9 @@
 
 import { cp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type CniAttachment, CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
-import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { addNamespace, runInNamespace } from '../../../../simulations/lab/iproute.ts'
+import { type CniAttachment, CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
+import type { LabHost } from '../../../simulations/lab/host.ts'
+import { addNamespace, runInNamespace } from '../../../simulations/lab/iproute.ts'
 import { type Connection, type ConnectionRequest, Talker } from './talker.ts'
 
 export interface TalkingContainer {

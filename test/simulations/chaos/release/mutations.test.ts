@@ -1,25 +1,24 @@
 /**
- * Mutation tests, which verify that the chaos runs detect bugs. Run them with `node test/simulations/chaos/mutations.ts
- * [NAME...]`.
- *
- * Each case either introduces one bug into starling, or causes damage beyond the run's scheduled faults. The expected
- * checker must then fail the run. This takes several minutes, so it is not part of `npm test`.
+ * Tests that chaos runs detect bugs. Each case either introduces one bug into starling, or causes damage beyond the
+ * run's scheduled faults. The expected checker must then fail the run.
  */
 
+import assert from 'node:assert/strict'
 import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ChaosCluster } from '../../../simulations/chaos/chaos-cluster.ts'
-import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
-import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/log-line.ts'
-import type { CheckerName } from '../../../simulations/chaos/evaluation/violation.ts'
-import { type FaultName, faultDefinitionOf } from '../../../simulations/chaos/plan/catalogue.ts'
-import type { ChaosSchedule } from '../../../simulations/chaos/plan/schedule.ts'
-import { ChaosSession } from '../../../simulations/chaos/session.ts'
-import { LabConsole } from '../../../simulations/lab/lab-console.ts'
+import type { ChaosCluster } from '../../../../simulations/chaos/chaos-cluster.ts'
+import { evaluateRun } from '../../../../simulations/chaos/evaluation/evaluate.ts'
+import type { ChaosLogLine } from '../../../../simulations/chaos/evaluation/log-line.ts'
+import type { CheckerName } from '../../../../simulations/chaos/evaluation/violation.ts'
+import { type FaultName, faultDefinitionOf } from '../../../../simulations/chaos/plan/catalogue.ts'
+import type { ChaosSchedule } from '../../../../simulations/chaos/plan/schedule.ts'
+import { ChaosSession } from '../../../../simulations/chaos/session.ts'
+import { LabConsole } from '../../../../simulations/lab/lab-console.ts'
 
-const repository = new URL('../../..', import.meta.url).pathname
+const repository = new URL('../../../..', import.meta.url).pathname
 const hostCount = 3
 
 interface SourceEdit {
@@ -97,9 +96,9 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
     fault: 'delete-routes',
     changes: [
       {
-        file: 'src/core/routing/route-change-planner.ts',
-        from: 'this.#kernel.handleRouteChange(route, type)',
-        to: "if (type === 'route-removed') return\n    this.#kernel.handleRouteChange(route, type)",
+        file: 'src/core/routing/kernel-event-handler.ts',
+        from: 'this.#invalidateCachesFor(change)',
+        to: "if (change.type === 'route-removed') return\n    this.#invalidateCachesFor(change)",
       },
     ],
   },
@@ -122,25 +121,14 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
   },
 }
 
-const screen = new LabConsole()
-const selectedNames = process.argv.slice(2)
-const session = await ChaosSession.open(screen)
-let undetectedCount = 0
-try {
-  for (const [name, mutation] of Object.entries(mutationCases)) {
-    if (selectedNames.length > 0 && !selectedNames.includes(name)) continue
-    const found = await runMutationCase(mutation).catch((error: Error) => [error.message])
-    const isDetected = found.some((text) => text.startsWith(`${mutation.checker}: `))
-    const reported = isDetected
-      ? found.find((text) => text.startsWith(`${mutation.checker}: `))
-      : found.slice(0, 3).join('; ')
-    screen[isDetected ? 'success' : 'failure'](`${name}: ${reported || 'nobody saw it'}`)
-    if (!isDetected) undetectedCount += 1
-  }
-} finally {
-  await session.close()
-}
-process.exit(undetectedCount === 0 ? 0 : 1)
+const session = await ChaosSession.open(new LabConsole())
+after(() => session.close())
+
+for (const [name, mutation] of Object.entries(mutationCases))
+  test(`the checker ${mutation.checker} notices that ${name}`, async () => {
+    const found = await runMutationCase(mutation)
+    assert.match(found.join('\n'), new RegExp(`^${mutation.checker}: `, 'm'))
+  })
 
 async function flushRoutes({ hosts: [host] }: ChaosCluster): Promise<void> {
   await sleep(3_000)

@@ -12,7 +12,7 @@ const [marker = ''] = process.argv.slice(2)
 const echoPort = 7000
 /** Answers only the first datagrams of each client, for longer than the agent takes to replace its flowtable. */
 const sinkPort = 7001
-const sinkAnswers = 3
+const sinkAnswers = 10
 const tickMs = 200
 /** Each tick of a TCP connection needs full-sized packets. */
 const tcpPayload = Buffer.alloc(3_000, marker)

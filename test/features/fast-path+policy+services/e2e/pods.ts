@@ -1,13 +1,14 @@
 /** Tests the fast path between a Pod of a Kubernetes node and a container of a full host. */
 
-import type { TestContext } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../../simulations/lab/lab.ts'
-import { runShellCommand, until, waitUntilReady } from '../../../e2e/lab.ts'
-import { connect, inJob, startContainer } from './containers.ts'
-import { addObserver, assertEndWithinTwoSeconds, nft, waitUntilOffloaded } from './observer.ts'
+import { run } from '../../../../simulations/lab/programs.ts'
+import { runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { connect, inJob, startContainer } from '../containers.ts'
+import { addObserver, assertEndWithinTwoSeconds, nft, waitUntilOffloaded } from '../observer.ts'
 
 const metadata = { name: 'db', namespace: 'shop', uid: 'db' }
 const admitting = (cidr: string) => ({
@@ -15,8 +16,10 @@ const admitting = (cidr: string) => ({
   spec: { podSelector: {}, ingress: [{ from: [{ ipBlock: { cidr } }] }] },
 })
 
-/** Adds two hosts to the lab, which form a cluster of their own. */
-export async function testPods(t: TestContext, lab: Lab): Promise<void> {
+test('a Pod on the fast path', (t) => withLab('fast-path-pods', (lab) => testPods(t, lab)))
+
+async function testPods(t: TestContext, lab: Lab): Promise<void> {
+  await run(['modprobe', 'br_netfilter'])
   const node = await lab.addHost()
   const other = await lab.addHost()
   const hosts = [node, other]
