@@ -13,6 +13,8 @@ interface Wanted {
   readonly architecture?: 'amd64' | 'arm64'
   /** Their dependencies come with them, but Debian's essential packages do not. */
   readonly packages: readonly string[]
+  /** A new directory that gets copies of the package files. */
+  readonly keepIn?: string
 }
 
 const cache = join(import.meta.dirname, '../node_modules/.cache/debian')
@@ -42,6 +44,9 @@ export async function unpackDebian(wanted: Wanted, root: string): Promise<void> 
     ...['--quiet', '--variant=extract', '--mode=chrootless', '--skip=check/qemu'],
     `--architectures=${architectureOf(wanted)}`,
     `--include=${wanted.packages.join()}`,
+    ...(wanted.keepIn
+      ? [`--extract-hook=install -D -t '${wanted.keepIn}' "$1"/var/cache/apt/archives/*.deb`]
+      : []),
     ...[wanted.suite, root],
   ])
 }

@@ -4,7 +4,10 @@ import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 
 interface Entry {
+  /** Set if the package is installed under another name. */
+  readonly name?: string
   readonly version?: string
+  readonly license?: string
   readonly integrity?: string
   readonly cpu?: string | readonly string[]
   readonly dev?: boolean

@@ -10,6 +10,8 @@ import { makeImageArchive } from './image.ts'
 import { manifestOf } from './manifest.ts'
 import { platforms } from './native.ts'
 import { nodeFor } from './node.ts'
+import { repositoryOf } from './repository.ts'
+import { makeSbom } from './sbom.ts'
 import { makeTarball } from './tarball.ts'
 
 const project = join(import.meta.dirname, '..')
@@ -17,8 +19,8 @@ const { version } = await manifestOf(project)
 const usualImage = `starling:${version}`
 
 try {
-  const { values } = parseArgs({ options: { image: { type: 'string', default: usualImage } } })
-  await release(values.image)
+  const { values } = parseArgs({ options: { image: { type: 'string' } } })
+  await release(values.image ?? `${repositoryOf(process.env)?.image ?? 'starling'}:${version}`)
 } catch (thrown) {
   console.error(`release: ${thrown instanceof Error ? thrown.message : thrown}`)
   process.exitCode = 1
@@ -36,7 +38,11 @@ async function release(image: string): Promise<void> {
     await Promise.all([makeDeb(wanted), makeTarball(wanted)])
   }
   const file = join(destination, `starling-${version}.oci.tar`)
-  await makeImageArchive({ project, file, name: fullName(image) })
+  const components = await makeImageArchive({ project, file, name: fullName(image) })
+  await writeFile(
+    join(destination, `starling-${version}.cdx.json`),
+    await makeSbom(project, components),
+  )
   const manifest = await readFile(join(project, 'deploy/kubernetes/starling.yaml'), 'utf8')
   await writeFile(join(destination, 'starling.yaml'), manifest.replace(usualImage, image))
   const sums = await checksums(destination)

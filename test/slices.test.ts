@@ -157,8 +157,15 @@ describe('CI', () => {
     )
   })
 
-  it('runs the release tier each night, and before a release', () => {
-    for (const workflow of ['nightly', 'release'])
-      assert.match(read(`.github/workflows/${workflow}.yml`), /run: npm run test:release$/m)
+  it('runs the release tier each night, and all tiers before it publishes', () => {
+    const jobsOf = (name: string) => parse(read(`.github/workflows/${name}.yml`)).jobs
+    const tier = './.github/workflows/release-tier.yml'
+    assert.match(read(tier), /run: npm run test:release$/m)
+    assert.equal(jobsOf('nightly')['release-tier'].uses, tier)
+    const release = jobsOf('release')
+    assert.deepEqual(
+      release.publish.needs.map((job: string) => release[job].uses),
+      ['./.github/workflows/checks.yml', tier],
+    )
   })
 })

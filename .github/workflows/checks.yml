@@ -1,5 +1,10 @@
 name: checks
-on: [push, pull_request]
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+  # release.yml calls this for a tag.
+  workflow_call:
 permissions:
   contents: read
 jobs:
@@ -70,6 +75,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
+        with:
+          pattern: seen-codes-*
       - run: npm ci && npx node test/problem-coverage.ts seen-codes-*/seen-codes
   arm64:
     runs-on: ubuntu-24.04-arm

@@ -23,13 +23,5 @@ jobs:
       # Far apart, because the tests of decoders count up from it.
       - run: SEED="${GITHUB_RUN_NUMBER}0000" npm test
       - run: SEED="${GITHUB_RUN_NUMBER}0000" npm run test:long
-  release:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: node:20-bookworm
-      options: --privileged
-    steps:
-      - uses: actions/checkout@v4
-      - run: npm ci
-      - run: npm run test:release
+  release-tier:
+    uses: ./.github/workflows/release-tier.yml

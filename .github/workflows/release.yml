@@ -5,33 +5,36 @@ on:
 permissions:
   contents: read
 jobs:
-  build:
+  # Fails within a minute if the tag, package.json and the changelog disagree.
+  notes:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: node:20-bookworm
-      options: --privileged
     steps:
       - uses: actions/checkout@v4
-      - name: The tag names the version in package.json
-        run: |
-          version=$(node -p 'require("./package.json").version')
-          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "the tag is $GITHUB_REF_NAME, but the version is $version" >&2; exit 1; }
-      - run: npm ci
-      # It runs `npm run release`, and tests the files that are published below.
-      - run: npm run test:release
-      - uses: actions/upload-artifact@v4
-        with:
-          name: release
-          path: release/
+      - run: npm ci && npm run release:notes
+  checks:
+    needs: notes
+    uses: ./.github/workflows/checks.yml
+  release-tier:
+    needs: notes
+    uses: ./.github/workflows/release-tier.yml
   publish:
-    needs: build
+    needs: [checks, release-tier]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: npm ci && npm run --silent release:notes > "$RUNNER_TEMP/notes.md"
       - uses: actions/download-artifact@v4
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes release/*
+        with:
+          name: release
+          path: release
+      # The image comes first, because the notes and the manifest name it.
+      - run: |
+          npm run release:push
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "$RUNNER_TEMP/notes.md" release/*
         env:
-          GH_REPO: ${{ github.repository }}
-          GH_TOKEN: ${{ github.token }}
+          GITHUB_TOKEN: ${{ github.token }}

@@ -13,7 +13,12 @@ import { leafCommands, subcommandThatWouldRun } from '../cli/command-line.ts'
 import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname
-const paths = ['README.md', ...globSync('docs/**/*.md', { cwd: root })]
+const paths = [
+  'README.md',
+  'CONTRIBUTING.md',
+  'SECURITY.md',
+  ...globSync('docs/**/*.md', { cwd: root }),
+]
 const pages = paths.map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
 const { scripts } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
   scripts: Readonly<Record<string, string>>
@@ -56,7 +61,12 @@ for (const { path, text } of pages) {
 test('the index links to every page, and the README to the index', () => {
   const linksOf = (page: string) =>
     linksIn(readFileSync(join(root, page), 'utf8')).map((link) => join(page, '..', link))
-  const linked = new Set(['README.md', ...linksOf('docs/README.md'), 'docs/README.md'])
+  const linked = new Set([
+    'README.md',
+    ...linksOf('docs/README.md'),
+    ...linksOf('README.md').filter((page) => !page.startsWith('docs/')),
+    'docs/README.md',
+  ])
   assert.deepEqual(
     paths.filter((path) => !linked.has(path)),
     [],

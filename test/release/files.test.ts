@@ -6,18 +6,26 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { describe, it } from 'node:test'
 import { platforms } from '../../packaging/native.ts'
+import { repositoryOf } from '../../packaging/repository.ts'
+import type { Component } from '../../packaging/sbom.ts'
 import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
 import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
-import { debPathFor, imageArchivePath, releaseDirectory, tarballPathFor } from './files.ts'
+import {
+  debPathFor,
+  imageArchivePath,
+  releaseDirectory,
+  sbomPath,
+  tarballPathFor,
+} from './files.ts'
 
 const architectures = platforms.map(({ architecture }) => architecture)
 
 describe('the release', () => {
   it('has a checksum for each of its files', async () => {
     const packages = architectures.flatMap((each) => [debPathFor(each), tarballPathFor(each)])
-    const names = [...packages, imageArchivePath, 'starling.yaml']
+    const names = [...packages, imageArchivePath, sbomPath, 'starling.yaml']
       .map((path) => basename(path))
       .sort()
     const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], { cwd: releaseDirectory })
@@ -46,7 +54,38 @@ describe('the release', () => {
     )
   })
 
-  it("gives Docker the manifest's image by the manual's command, with its health check", async (t) => {
+  it('lists the components that it ships, and no tool of the build', async () => {
+    const { components } = JSON.parse(await readFile(sbomPath, 'utf8')) as {
+      components: Component[]
+    }
+    const listed = components.map((each) => `${each.name} ${each.version}`)
+    const licences = await run([
+      'tar',
+      '-xOf',
+      tarballPathFor('amd64'),
+      '--wildcards',
+      '*/dist/THIRD-PARTY-LICENSES.txt',
+    ])
+    const bundled = licences.match(/(?<=^|-{78}\n\n)\S+ \d\S+(?= \()/g) ?? []
+    assert.ok(bundled.length > 50)
+    for (const each of [...bundled, `node ${process.versions.node}`])
+      assert.ok(listed.includes(each), each)
+    const countOf = (name: string) => components.filter((each) => each.name === name).length
+    // Debian's packages count for each processor, and nft comes in two versions.
+    assert.deepEqual(
+      ['netlink', 'libc6-dev', 'wireguard-go', 'nftables', 'bash', 'typescript'].map(countOf),
+      [1, 1, 2, 4, 0, 0],
+    )
+  })
+
+  it("names the repository's image in the manifest and in the archive", async () => {
+    const image = `${repositoryOf(process.env)?.image ?? 'starling'}:${version}`
+    const manifest = await readFile(join(releaseDirectory, 'starling.yaml'), 'utf8')
+    assert.equal(/image: &image (.*)/.exec(manifest)?.[1], image)
+    assert.ok((await run(['tar', '-xOf', imageArchivePath, 'index.json'])).includes(`${image}"`))
+  })
+
+  it("gives Docker the image by the manual's command, with its health check", async (t) => {
     const dockerd = await Dockerd.startIsolated('starling-release')
     t.after(() => dockerd.remove())
     const { docker } = dockerd
@@ -54,8 +93,7 @@ describe('the release', () => {
       'skopeo copy': 'skopeo copy --dest-daemon-host "$DOCKER_HOST"',
     })
     await run(['sh', '-ec', load], { cwd: releaseDirectory, env: docker.env })
-    const manifest = await readFile(join(releaseDirectory, 'starling.yaml'), 'utf8')
-    const [, image = ''] = /image: &image (.*)/.exec(manifest) ?? []
+    const image = `starling:${version}`
     assert.equal(
       await docker.run('run', '--rm', '--network', 'none', image, '--version'),
       `${version}\n`,

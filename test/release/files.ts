@@ -6,6 +6,7 @@ import { projectRoot } from '../tiers.ts'
 
 export const releaseDirectory = join(projectRoot, 'release')
 export const imageArchivePath = join(releaseDirectory, `starling-${version}.oci.tar`)
+export const sbomPath = join(releaseDirectory, `starling-${version}.cdx.json`)
 export const debPathFor = (architecture: string): string =>
   join(releaseDirectory, `starling_${version}_${architecture}.deb`)
 export const tarballPathFor = (architecture: string): string =>
