@@ -104,6 +104,7 @@ export async function createProgram(
       '--delete-settings',
       "also remove the settings, the cluster's key and the node's identity",
     )
+    .option('--rules-only', "remove only a stopped agent's firewall rules, and stay in the cluster")
     .option('--dry-run', 'print what it would do, and change nothing')
     .option('--json', 'print JSON')
     .helpGroup('Agent:')

@@ -17,31 +17,64 @@ import { StepReporter } from '../step-reporter.ts'
 import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import { listInterfacesOnOwnBridge, removeKernelState, usesStarlingBridge } from './kernel.ts'
+import {
+  listInterfacesOnOwnBridge,
+  removeKernelState,
+  removeRulesAndTunnel,
+  usesStarlingBridge,
+} from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './leave-cluster.ts'
 
-const commandFlags = ['--json', '--dry-run', '--delete-settings']
+const commandFlags = ['--json', '--dry-run', '--delete-settings', '--rules-only']
 
 export async function downCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
+  const isRulesOnly = args.includes('--rules-only')
+  if (isRulesOnly && args.includes('--delete-settings'))
+    throw new CommandError('usage', '--rules-only keeps the settings: leave out --delete-settings')
   const installation = await findInstallation(
     settingsSchemaOf(features),
     args.filter((arg) => !commandFlags.includes(arg)),
     commandFlags,
     await findService(features),
   )
-  await takeDown(installation, features, steps)
-  if (args.includes('--delete-settings')) await removeSettings(installation, steps)
-  else if (installation.path)
-    steps.print('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
-  if (steps.reported.length === 0)
-    steps.print('cluster', 'this host is not in a cluster; nothing to remove')
-  if (isTarballInstalled())
-    steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
+  if (isRulesOnly) await removeOnlyRules(installation, features, steps)
+  else {
+    await takeDown(installation, features, steps)
+    if (args.includes('--delete-settings')) await removeSettings(installation, steps)
+    else if (installation.path)
+      steps.print(
+        'settings',
+        `kept ${installation.path}; --delete-settings removes it and the keys`,
+      )
+    if (steps.reported.length === 0)
+      steps.print('cluster', 'this host is not in a cluster; nothing to remove')
+    if (isTarballInstalled())
+      steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
+  }
   if (parseJsonFlag(args).json) printJson({ steps: steps.reported })
   return exitCode.success
+}
+
+async function removeOnlyRules(
+  { config, status }: Installation,
+  features: CliFeatures,
+  steps: StepReporter,
+): Promise<void> {
+  if (status)
+    throw new CommandError(
+      'already-running',
+      'nothing was changed, because the agent would restore its rules: stop it first',
+    )
+  await removeRulesAndTunnel(config, listOwnNftTables(features), steps)
+  if (steps.reported.length === 0) steps.print('firewall', 'starling has no rules on this host')
+  else
+    steps.print(
+      'warning',
+      'without its rules, starling enforces neither isolation, encryption nor allowFrom',
+    )
 }
 
 async function takeDown(

@@ -47,20 +47,28 @@ export async function removeKernelState(
       () => runIp(family, 'route', 'flush', ...own),
     )
   }
-  const names = (await listLinks()).map(({ ifname }) => ifname)
-  const isBridgeKept = names.includes(bridge) && !usesStarlingBridge(config)
-  for (const ifname of names) {
-    if (ifname === bridge && isBridgeKept)
-      steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
-    else if (
-      [bridge, tunnelDeviceName(protocol), wireguardDeviceNameFor(protocol)].includes(ifname)
-    )
-      await steps.perform('links', ['remove', ifname], () => runIp('link', 'delete', 'dev', ifname))
-  }
+  if (usesStarlingBridge(config)) await removeLink(bridge, steps)
+  else if (await hasLink(bridge))
+    steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
+  await removeLink(wireguardDeviceNameFor(protocol), steps)
+  await removeRulesAndTunnel(
+    { protocol, bridge: usesStarlingBridge(config) ? '' : bridge },
+    ownTables,
+    steps,
+  )
+}
+
+/** The tunnel goes first, because it would be open to everyone without its rules. `bridge` names a bridge that stays. */
+export async function removeRulesAndTunnel(
+  { protocol, bridge }: Pick<Config, 'protocol' | 'bridge'>,
+  ownTables: readonly NftTableDefinition[],
+  steps: StepReporter,
+): Promise<void> {
+  await removeLink(tunnelDeviceName(protocol), steps)
   const name = firewallTableName(protocol)
   const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
   if (!hasAny) return
-  if (isBridgeKept && filtersBridge)
+  if (filtersBridge && (await hasLink(bridge)))
     await steps.perform('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
       runIp('link', 'set', 'dev', bridge, 'type', 'bridge', ...disableBridgeNetfilterArgs),
     )
@@ -79,12 +87,20 @@ export async function removeKernelState(
     steps.print('firewall', `set the policy of IPv${family} FORWARD back to ACCEPT`)
 }
 
+async function removeLink(name: string, steps: StepReporter): Promise<void> {
+  if (await hasLink(name))
+    await steps.perform('links', ['remove', name], () => runIp('link', 'delete', 'dev', name))
+}
+
+const hasLink = async (name: string): Promise<boolean> =>
+  (await listLinks()).some(({ ifname }) => ifname === name)
+
 const listLinks = async (): Promise<readonly { ifname: string; master?: string }[]> =>
   JSON.parse(await runIp('-json', 'link', 'show'))
 
 async function runIp(...words: readonly string[]): Promise<string> {
   const output = await readProgramOutput('ip', ...words)
   if (output.isKnown) return output.value
-  const fix = output.fix.startsWith('apt-get') ? output.fix : 'run starling down again'
+  const fix = output.fix.startsWith('apt-get') ? output.fix : 'run the command again'
   throw new CommandError('not-removed', `${output.why}: ${fix}`)
 }

@@ -5,7 +5,8 @@ import type { Installer } from '../../../cli/feature.ts'
 import { imageMarkerPath, isInInstalledContainer } from '../layout.ts'
 
 export const launch: Installer['launch'] = async (command, args) => {
-  if (isInInstalledContainer) return void (await (await import('./setup.ts')).beginSetup(command))
+  if (isInInstalledContainer)
+    return void (await (await import('./setup.ts')).beginSetup(command, args))
   if (!existsSync(imageMarkerPath)) return undefined
   return (await import('./launcher.ts')).launchSetup(command, args)
 }

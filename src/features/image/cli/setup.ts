@@ -5,6 +5,7 @@ import { constants } from 'node:os'
 import { hasListener } from '../../../api/socket.ts'
 import { CommandError } from '../../../cli/session.ts'
 import { defaultSocketPath } from '../../../config/socket-path.ts'
+import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { hostPath } from '../../../ports/host-path.ts'
 import {
   agentContainerName,
@@ -15,7 +16,7 @@ import {
 import { connectToHostsDockerd, type Dockerd } from './dockerd.ts'
 
 /** Throws if the command must not run here. */
-export async function beginSetup(command: 'up' | 'down'): Promise<void> {
+export async function beginSetup(command: 'up' | 'down', args: readonly string[]): Promise<void> {
   const dockerd = connectToHostsDockerd()
   const own = await dockerd.inspectOwnContainer()
   if (own?.Name === `/${setupContainerName}`) {
@@ -27,7 +28,7 @@ export async function beginSetup(command: 'up' | 'down'): Promise<void> {
   } else if (command === 'down')
     throw new CommandError(
       'usage',
-      `nothing was changed, because the agent's container cannot remove itself; run: ${launcherOf(own?.Config.Image ?? 'starling', await dockerd.securityOptions())} down`,
+      `nothing was changed, because the agent's container cannot remove itself; run: ${launcherOf(own?.Config.Image ?? 'starling', await dockerd.securityOptions())} ${[command, ...args].map(quoteShellWord).join(' ')}`,
     )
 }
 

@@ -47,6 +47,10 @@ test('hosts with only Docker and the image', (t) =>
     }
     const onBoth = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all([h1, h2].map(step))
     const before = await onBoth(inventoryOf)
+    const assertStrangerIsRefused = async (target: string) => {
+      await eventually(h2, fetchFrom('stranger', 'stranger.other.starling.internal'), /^stranger /)
+      assert.ok(!(await h2.succeeds(fetchFrom('stranger', target))))
+    }
     const assertContainersTalk = async () => {
       await eventually(h1, fetchFrom('one', 'two'), /^two /)
       await eventually(h2, fetchFrom('two', 'one.shop.starling.internal'), /^one /)
@@ -76,7 +80,7 @@ test('hosts with only Docker and the image', (t) =>
       const target = await addressOf(h1, 'one')
       assert.match(await h2.sh(`${starling} services one.shop`), new RegExp(`ready .*${target}`))
       assert.ok(await h2.succeeds(fetchFrom('two', target)))
-      assert.ok(!(await h2.succeeds(fetchFrom('stranger', target))))
+      await assertStrangerIsRefused(target)
     })
 
     await t.test("resolve a container's host name on other hosts, with either Docker", async () => {
@@ -162,6 +166,7 @@ test('hosts with only Docker and the image', (t) =>
 
     await t.test('lock a host out', async () => {
       const target = await addressOf(h1, 'one')
+      await eventually(packaged, fetchFrom('three', target), /^one /)
       await withoutLoss(async () => {
         const line = lineForOtherHosts(await h1.sh(`${starling} key rotate --without h3`))
         assert.ok(!(await packaged.succeeds(fetchFrom('three', target))))
@@ -194,13 +199,26 @@ test('hosts with only Docker and the image', (t) =>
         assert.match(await host.sh('iptables -S FORWARD'), /^-P FORWARD DROP/)
       })
       await assertContainersTalk()
-      assert.ok(!(await h2.succeeds(fetchFrom('stranger', await addressOf(h2, 'two')))))
+      await assertStrangerIsRefused(await addressOf(h2, 'two'))
       assert.match(await waitUntilOk(h1, '--cluster'), /all 2 hosts/)
       assert.deepEqual(
         await onBoth((host) => host.sh(`${starling} claims | cut -c 1-30`)),
         identities,
       )
       await onBoth((host) => host.sh(`${starling} doctor`))
+    })
+
+    await t.test('lose only their rules with down --rules-only, until the next start', async () => {
+      await assert.rejects(
+        h2.sh(`${starling} down --rules-only`),
+        /run: docker .* down --rules-only/,
+      )
+      await h2.sh(`docker stop starling && ${down} --rules-only`)
+      assert.doesNotMatch(await h2.sh('nft list ruleset'), /table \w+ starling|STARLING/)
+      await h2.sh('docker start starling')
+      await waitUntilOk(h2, '--cluster')
+      await assertContainersTalk()
+      await assertStrangerIsRefused(await addressOf(h2, 'two'))
     })
 
     await t.test('keep nothing after down', async () => {

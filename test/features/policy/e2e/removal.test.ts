@@ -8,13 +8,10 @@ import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const state = 'nft list tables; ip -d link show type bridge'
 
-const byHand = readCodeBlockFromGuide('docs/reference/firewall.md', 'How long the rules stay')
-  .split('\n')
-  .filter((line) => /starling-policy|nf_call/.test(line))
-  .join('\n')
+const rulesOnly = readCodeBlockFromGuide('docs/reference/firewall.md', 'How long the rules stay')
 
 for (const [name, bridge, removal] of [
-  ["the manual's commands", 'starling0', byHand],
+  ["the manual's command", 'starling0', rulesOnly],
   // With its state, down would start the agent again and leave the removal to it.
   ['down', 'operator0', 'rm -r /var/lib/starling; starling down --bridge operator0'],
 ] as const) {

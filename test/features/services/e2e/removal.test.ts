@@ -18,16 +18,29 @@ test('the advice to forget a service can be pasted, whatever its name', () =>
     assert.equal(await machine.sh(advice), 'forgot web.my $(shop)')
   }))
 
-test("the manual's command removes its tables", () =>
-  withService('services-by-hand', async (machine) => {
+test("the manual's command removes all rules of a stopped agent, which restores them at its start", () =>
+  withService('services-rules-only', async (machine) => {
+    const command = readCodeBlockFromGuide('docs/reference/firewall.md', 'How long the rules stay')
+    const agent = 'starling agent --masquerade --open-forward'
     await machine.stopDaemon('agent', 'SIGKILL')
-    const commands = readCodeBlockFromGuide(
-      'docs/reference/firewall.md',
-      'How long the rules stay',
-    ).split('\n')
-    assert.match(await machine.sh('nft list tables'), /-services/)
-    await machine.sh(commands.find((line) => line.includes('-services')) ?? '')
-    assert.doesNotMatch(await machine.sh('nft list tables'), /-services/)
+    await machine.sh('iptables -P FORWARD DROP')
+    await machine.startDaemon('agent', agent)
+    await eventually(machine, 'starling status --wait && iptables -S', /STARLING/)
+    await assert.rejects(machine.sh(command), /nothing was changed.*stop it first/)
+    await assert.rejects(machine.sh(`${command} --delete-settings`), /exit code 2/)
+    const kept = 'ip -4 -brief address show starling0; sha256sum /var/lib/starling/* 2>&1 || true'
+    await machine.stopDaemon('agent', 'SIGKILL')
+    await machine.sh('ip link add starling-x type vxlan dstport 4790 external')
+    const before = await machine.sh(kept)
+
+    assert.match(await machine.sh(`${command} --dry-run; nft list tables`), /-services/)
+    await machine.sh(command)
+    assert.doesNotMatch(await machine.sh('nft list ruleset; ip link show type vxlan'), /starling/i)
+    assert.equal(await machine.sh('iptables -S FORWARD'), '-P FORWARD DROP')
+    assert.equal(await machine.sh(kept), before)
+    assert.match(await machine.sh(command), /has no rules/)
+    await machine.startDaemon('agent', agent)
+    await eventually(machine, 'starling status --wait && nft list tables', /-services/)
   }))
 
 test('down removes the address and all rules, although the agent was killed while it held that', () =>
