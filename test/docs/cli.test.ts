@@ -78,9 +78,13 @@ function sharedShapes(): ReadonlySet<JsonShape> {
 }
 
 function table(shape: JsonShape, shared: ReadonlySet<JsonShape>): string {
+  const fields = rows(shape, shared, '')
+  const [only] = fields
+  if (only && fields.length === 1)
+    return `\`${only.path}\`: ${only.type || 'string'}. ${only.meaning}`.trim()
   const lines: string[] = []
   let silent: string[] = []
-  for (const { path, type, meaning } of rows(shape, shared, '')) {
+  for (const { path, type, meaning } of fields) {
     // Neighbouring fields that need neither type nor meaning share a row.
     silent.push(`\`${path}\``)
     if (type === '' && meaning === '') continue
@@ -109,7 +113,7 @@ const usual = {
   mend: [/^How to fix it\b/, 'how to fix it, or empty'],
   name: [/^Name of the node\.$/, 'the name of a node'],
   node: [/^Its peer id\.$/, 'its peer id'],
-  serial: [/^Rises with /, 'a number that rises with everything that the operator signs'],
+  serial: [/^Serial number, /, 'a number that rises with everything that the operator signs'],
 } as const satisfies Readonly<Record<string, readonly [RegExp, string]>>
 
 const usualText = Object.entries(usual)

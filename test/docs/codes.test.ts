@@ -19,28 +19,33 @@ test('docs/reference/codes.md equals what the messages generate', () => {
 })
 
 const reference = (): string =>
-  [...[...topics].map(([title, messages]) => topic(title, [...messages])), failureTable()].join(
-    '\n\n',
-  )
+  [
+    ...[...topics].flatMap(([title, messages]) => problemSection(title, [...messages])),
+    eventTable(),
+    failureTable(),
+  ].join('\n\n')
 
-function topic(
+function problemSection(
   title: string,
   messages: readonly (readonly [string, LogEventDefinition])[],
-): string {
+): string[] {
   const problems = messages.flatMap(([code, definition]) =>
     isProblemDefinition(definition) ? [problem(code, definition)] : [],
   )
-  const others = messages.filter(([, definition]) => !isProblemDefinition(definition))
-  const events = table(
-    ['other events', 'level', 'meaning', 'facts'],
-    others.map(([code, definition]) => [
+  return problems.length > 0 ? [`## ${title}`, ...problems] : []
+}
+
+function eventTable(): string {
+  const rows = [...topics]
+    .flatMap(([, messages]) => [...messages])
+    .filter(([, definition]) => !isProblemDefinition(definition))
+    .map(([code, definition]) => [
       `\`${code}\``,
       logLevelsOf(definition).join(', '),
       definition.meaning,
       factsIn(definition),
-    ]),
-  )
-  return [`## ${title}`, ...problems, ...(others.length > 0 ? [events] : [])].join('\n\n')
+    ])
+  return `## Other events\n\n${table(['event', 'level', 'meaning', 'facts'], rows)}`
 }
 
 const problem = (code: string, definition: ProblemDefinition): string =>

@@ -83,10 +83,20 @@ function* findJsonExpressions(node: ts.Node): Generator<ts.Expression> {
   for (const child of inner) yield* findJsonExpressions(child)
 }
 
+/** An interface has one shape however often it is printed, so that the manual describes it once. */
+const shapesOfInterfaces = new Map<ts.Type, JsonShape>()
+
 const shapeOf = (type: ts.Type, name: string): JsonShape => ({
   name,
   fields: checker.getPropertiesOfType(type).map(fieldOf),
 })
+
+function shapeOfField(type: ts.Type, name: string): JsonShape {
+  if (!type.isClassOrInterface()) return shapeOf(type, name)
+  const shape = shapesOfInterfaces.get(type) ?? shapeOf(type, type.symbol.name)
+  shapesOfInterfaces.set(type, shape)
+  return shape
+}
 
 function fieldOf(symbol: ts.Symbol): JsonField {
   const { name } = symbol
@@ -105,7 +115,7 @@ function fieldOf(symbol: ts.Symbol): JsonField {
     isNullable: has(ts.TypeFlags.Null),
     isOptional: has(ts.TypeFlags.Undefined),
     description: describeField(symbol, values),
-    ...(isObject && { shape: shapeOf(first, name) }),
+    ...(isObject && { shape: shapeOfField(first, name) }),
   }
 }
 

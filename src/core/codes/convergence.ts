@@ -39,6 +39,6 @@ export const convergenceEventDefinitions = {
       return warningMessage(`this host has not converged for minutes: ${cause}`, fix)
     },
     check: '`starling doctor`',
-    fix: 'If that does not help, restart the agent, which loses no packet.',
+    fix: 'If that does not help, restart the agent. Its routes stay.',
   }),
 }

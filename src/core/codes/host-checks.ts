@@ -15,6 +15,7 @@ export const hostCheckDefinitions = {
       return warningMessage(`the check ${subject} fails: ${message}`, fix)
     },
     check: '`starling doctor`',
+    fix: 'Follow the advice in the message.',
   }),
   'lost-at-boot': defineProblem<ReportedProblemFields>({
     meaning:

@@ -92,7 +92,7 @@ export const nodeEventDefinitions = {
         `seed ${subject} does not answer: ${reason}`,
         'start the agent there, open TCP port 7871, or correct --seed',
       ),
-    check: '`ip route get 10.0.1.72`',
+    check: '`ip route get SEED`',
   }),
   'seed-unresolvable': defineProblem<ReportedProblemFields>({
     meaning:

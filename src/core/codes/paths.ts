@@ -156,7 +156,7 @@ export const networkPathEventDefinitions = {
         fix,
       )
     },
-    check: '`ip route get 192.0.2.9` names a gateway',
+    check: '`ip route get NEXT_HOP` names a gateway',
     fix: 'Open UDP port 4790 between the hosts, in both directions. [networks.md](../guides/networks.md) covers NAT and the MTU.',
   }),
 }

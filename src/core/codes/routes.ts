@@ -145,7 +145,7 @@ export const routeEventDefinitions = {
           : `a more specific route takes part of ${note.prefix}${note.name ? ` of ${note.name}` : ''}: ${note.by}`,
         adviceForDockerBridge(note.by) ?? adviceForShadowedRoute(note),
       ),
-    check: '`ip route get 172.16.9.1` and `ip rule`',
+    check: '`ip route get ADDRESS` and `ip rule`',
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
   }),
   /** This host has reached its route limit (`most`). `node` announced the first prefix that was left out. */
@@ -173,7 +173,7 @@ export const routeEventDefinitions = {
         `no node routes ${prefix} to this one: ${describeRouteRefusal(why, by)}`,
         `starling withdraw ${prefix}, or take it out of the configuration (announce)`,
       ),
-    check: '`starling explain 172.16.0.64` shows whose it is',
+    check: '`starling explain PREFIX` shows whose it is',
   }),
   pruned: defineLogEvent<{ routes: number }>({
     meaning: 'After a start, the agent removed stale routes of the previous run.',

@@ -151,7 +151,7 @@ export const subnetEventDefinitions = {
         `local networks cover all of pool ${pool}: this node gets no subnet`,
         'remove the routes inside the pool or configure another pool',
       ),
-    check: '`ip route show root 172.16.0.0/12`',
+    check: '`ip route show root POOL`',
   }),
   /**
    * Another node has asked the cluster to avoid the entire address pool, because the pool overlaps that node's own
@@ -179,7 +179,7 @@ export const subnetEventDefinitions = {
         `subnet ${prefix} of this node overlaps a network of ${names}`,
         `${names} may not reach this node: starling status there names the network to remove`,
       ),
-    check: '`ip route show root 172.16.0.0/12` there',
+    check: '`ip route show root POOL` there',
     fix: 'Remove those routes, or use a larger pool. Then run `starling leave` here, and start the agent.',
   }),
 }
