@@ -126,6 +126,33 @@ test('a bridge that carries the LAN is opened only for containers', () =>
     )
   }))
 
+test('an agent limits forwarding again after down --rules-only, on a host with guests', () =>
+  withLab('forward-rules-only', async (lab) => {
+    const host = await lab.addHost()
+    const { neighbour } = await addNeighbouringHosts(lab, host)
+    const { office, office6 } = addressesBehindHost
+    await runShellCommand(
+      host,
+      `ip link add incusbr0 up type bridge; ip address add fd00:9::1/64 dev incusbr0 nodad; ${addDocker}
+      sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.lo.tag=8411`,
+    )
+    const assertAgentCloses = async () => {
+      for (const address of [office, office6])
+        await until(`the host routes to ${address}`, () => canPingAddress(neighbour, address))
+      await startAgentWithoutEtc(host, dualStackPoolFlags)
+      for (const program of ['iptables', 'ip6tables']) {
+        await forwardShows(host, /-P FORWARD DROP/, program)
+        assert.match(await runShellCommand(host, `${program} -S`), /-i incusbr0 -j ACCEPT/)
+      }
+      assert.deepEqual(await reachableTargets(neighbour, { office, office6 }), [])
+    }
+    await assertAgentCloses()
+    await host.stopAgent()
+    await host.cliInNamespace('down', '--rules-only')
+    assert.doesNotMatch(await runShellCommand(host, 'nft list ruleset'), /starling/i)
+    await assertAgentCloses()
+  }))
+
 test('a policy that the operator has set gets no exemption', () =>
   withLab('forward-own', async (lab) => {
     const host = await lab.addHost()

@@ -1,10 +1,10 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
-import type { Family } from '../../core/ip/address.ts'
 import { formerDockerTable, forwardTable } from '../../core/kernel/tables/forward.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   didAgentSetIpv6DropPolicy,
+  type ForwardPolicyRemoval,
   removeForwardPolicyRules,
 } from './forward-policy/forward-policy-installer.ts'
 import { starlingPassChainName } from './forward-policy/pass-chain.ts'
@@ -50,14 +50,11 @@ export async function findFirewallLeftovers(
   return { mayHaveForwardRules, hasTable, filtersBridge, hasAny }
 }
 
-/**
- * Removes all of the agent's tables and rules. Returns the families in which it has set the policy of FORWARD back to
- * ACCEPT. Rejects with a ProgramError on failure.
- */
+/** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
 export async function removeOwnFirewallRules(
   name: string,
   ownTables: readonly NftTableDefinition[],
-): Promise<Family[]> {
+): Promise<ForwardPolicyRemoval> {
   // The accept rules go first, because one of the tables limits them.
   await new ForwardRuleInstaller({ name, ownTables, writeTable: async () => undefined }).remove()
   for (const table of ownTables) await removeTable(name, table)

@@ -1,6 +1,10 @@
 /** Removes what an agent has left in the kernel. */
 
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
+import {
+  clearForwardingMarker,
+  type ForwardPolicyRemoval,
+} from '../../adapters/firewall/forward-policy/forward-policy-installer.ts'
 import { findFirewallLeftovers, removeOwnFirewallRules } from '../../adapters/firewall/leftovers.ts'
 import type { Config } from '../../config/derived.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
@@ -51,11 +55,12 @@ export async function removeKernelState(
   else if (await hasLink(bridge))
     steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
   await removeLink(wireguardDeviceNameFor(protocol), steps)
-  await removeRulesAndTunnel(
+  const removal = await removeRulesAndTunnel(
     { protocol, bridge: usesStarlingBridge(config) ? '' : bridge },
     ownTables,
     steps,
   )
+  clearForwardingMarker(removal)
 }
 
 /** The tunnel goes first, because it would be open to everyone without its rules. `bridge` names a bridge that stays. */
@@ -63,18 +68,18 @@ export async function removeRulesAndTunnel(
   { protocol, bridge }: Pick<Config, 'protocol' | 'bridge'>,
   ownTables: readonly NftTableDefinition[],
   steps: StepReporter,
-): Promise<void> {
+): Promise<ForwardPolicyRemoval> {
   await removeLink(tunnelDeviceName(protocol), steps)
   const name = firewallTableName(protocol)
   const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
-  if (!hasAny) return
+  let removal: ForwardPolicyRemoval = { reopened: [], undone: [] }
+  if (!hasAny) return removal
   if (filtersBridge && (await hasLink(bridge)))
     await steps.perform('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
       runIp('link', 'set', 'dev', bridge, 'type', 'bridge', ...disableBridgeNetfilterArgs),
     )
-  let reopened: readonly number[] = []
   await steps.perform('firewall', ['remove', "starling's rules"], async () => {
-    reopened = await removeOwnFirewallRules(name, ownTables).catch((thrown) => {
+    removal = await removeOwnFirewallRules(name, ownTables).catch((thrown) => {
       const parts = [
         'cannot remove the firewall rules',
         errorMessageOf(thrown),
@@ -83,8 +88,9 @@ export async function removeRulesAndTunnel(
       throw new CommandError('not-removed', parts.filter(Boolean).join(': '))
     })
   })
-  for (const family of reopened)
+  for (const family of removal.reopened)
     steps.print('firewall', `set the policy of IPv${family} FORWARD back to ACCEPT`)
+  return removal
 }
 
 async function removeLink(name: string, steps: StepReporter): Promise<void> {

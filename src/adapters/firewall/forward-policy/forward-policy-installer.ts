@@ -212,12 +212,19 @@ export const familiesWhereAgentEnabledForwarding = (): Family[] =>
  */
 export const didAgentSetIpv6DropPolicy = (): boolean => readSavedForwardingChange(6) === 'limited'
 
+export interface ForwardPolicyRemoval {
+  /** The families in which the policy has been set back to ACCEPT. */
+  readonly reopened: readonly Family[]
+  /** The families in which no change of ours is left, so that their marker can be cleared. */
+  readonly undone: readonly Family[]
+}
+
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
- * forwarding stays on and the policy stays DROP, unless Docker alone would have left it at ACCEPT. Returns the families
- * in which it has set the policy back to ACCEPT. Rejects with a ProgramError on failure.
+ * forwarding stays on and the policy stays DROP, unless Docker alone would have left it at ACCEPT. The marker stays, so
+ * the next agent sets the policy again, as after a firewall reload. Rejects with a ProgramError on failure.
  */
-export async function removeForwardPolicyRules(name: string): Promise<Family[]> {
+export async function removeForwardPolicyRules(name: string): Promise<ForwardPolicyRemoval> {
   const chain = starlingPassChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
@@ -226,6 +233,7 @@ export async function removeForwardPolicyRules(name: string): Promise<Family[]> 
     return []
   })
   const reopened: Family[] = []
+  const undone: Family[] = []
   for (const filter of filters) {
     const { family, saveOutput } = filter
     const hasOtherAgent = filter.chains
@@ -244,9 +252,14 @@ export async function removeForwardPolicyRules(name: string): Promise<Family[]> 
       runProgram,
     )
     if (reopens) reopened.push(family)
-    if (undoes && (family === 6 || reopens)) recordForwardingChange(family, 'none')
+    if (undoes && (family === 6 || reopens)) undone.push(family)
   }
-  return reopened
+  return { reopened, undone }
+}
+
+/** For a host that leaves the cluster: nothing sets the policy again afterwards. */
+export function clearForwardingMarker({ undone }: ForwardPolicyRemoval): void {
+  for (const family of undone) recordForwardingChange(family, 'none')
 }
 
 /**
