@@ -91,14 +91,15 @@ const mutationCases: Readonly<Record<string, MutationCase>> = {
       },
     ],
   },
-  'a deleted route is not missed': {
+  'a deleted route is never written again': {
     checker: 'observed',
     fault: 'delete-routes',
+    // Ignoring the notification is not enough, because an agent has other ways to find the gap.
     changes: [
       {
-        file: 'src/core/routing/kernel-event-handler.ts',
-        from: 'this.#invalidateCachesFor(change)',
-        to: "if (change.type === 'route-removed') return\n    this.#invalidateCachesFor(change)",
+        file: 'src/core/routing/route-change-planner.ts',
+        from: "drifted.push({ prefix: route.prefix, by: 'removed' })",
+        to: 'this.#kernel.markInFlight(route)',
       },
     ],
   },
@@ -165,7 +166,8 @@ async function buildMutatedImage(changes: readonly SourceEdit[]): Promise<string
       await cp(join(repository, name), join(directory, name), { recursive: true })
     for (const { file, from, to } of changes) {
       const source = await readFile(join(directory, file), 'utf8')
-      if (source.split(from).length !== 2) throw new Error(`${file} has not once: ${from}`)
+      if (source.split(from).length !== 2)
+        throw new Error(`${file} must contain this text exactly once: ${from}`)
       await writeFile(
         join(directory, file),
         source.replace(from, () => to),
