@@ -13,6 +13,9 @@ interface Release {
 export function releaseNotes({ version, tag, changelog, repository }: Release): string {
   if (tag !== `v${version}`)
     throw new Error(`the tag is ${tag}, but package.json has version ${version}: tag v${version}`)
+  // A candidate would become the latest release, and dpkg would rank it above the final version.
+  if (!/^\d+\.\d+\.\d+$/.test(version))
+    throw new Error(`only final versions are published, not ${version}: leave out the suffix`)
   const section = changelog.split(/^## /m).find((each) => each.startsWith(`${version} `))
   const [heading = '', ...lines] = section?.split('\n') ?? []
   if (!/\(\d{4}-\d\d-\d\d\)$/.test(heading))

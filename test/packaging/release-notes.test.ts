@@ -41,4 +41,10 @@ test('a wrong tag, a missing section and a missing date are refused', () => {
     assert.throws(() => notesOf(version), /no dated section/)
 })
 
+test('a release candidate is refused', () => {
+  const version = '1.3.0-rc.1'
+  const candidate = { version, tag: `v${version}`, changelog: `## ${version} (2027-01-03)` }
+  assert.throws(() => releaseNotes({ ...candidate, repository }), /only final versions/)
+})
+
 test('outside a workflow, there is no repository', () => assert.equal(repositoryOf({}), undefined))
