@@ -26,7 +26,7 @@ const cases: readonly (readonly [line: string, proposed: readonly string[]])[] =
   ['starling status --timeout 5 --w', ['--wait']],
   ['starling agent --log-level ', ['debug', 'error', 'info', 'trace', 'warn']],
   ['starling config --cni-c', ['--cni-conf-dir']],
-  ['starling cni install --bin-dir /usr/li', ['/usr/lib', '/usr/lib64', '/usr/libexec']],
+  ['starling cni install --bin-dir /usr/s', ['/usr/sbin', '/usr/share', '/usr/src']],
   ['starling admin show /etc/debian_v', ['/etc/debian_version']],
   ['starling help route-a', ['route-alien']],
   ['starling completion ', ['bash', 'fish', 'zsh']],
