@@ -3,10 +3,10 @@
 import { installRuntimes } from '../setup/runtimes.ts'
 import { Lab } from '../simulations/lab/lab.ts'
 import { median } from '../simulations/statistics.ts'
+import { projectRoot } from '../test/project-root.ts'
 import type { DockerHost } from '../test/runtimes/docker-host.ts'
 import { bootWithImages, up, upBehindFirewall } from '../test/runtimes/image-host.ts'
 import { saveImages, webImage } from '../test/runtimes/images.ts'
-import { projectRoot } from '../test/tiers.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 
 const hostKinds = [

@@ -8,9 +8,9 @@ import { eth0AddressIn, pidsIn, runInNamespace } from '../simulations/lab/iprout
 import type { Lab } from '../simulations/lab/lab.ts'
 import { registerCleanup } from '../simulations/lab/run-with-cleanup.ts'
 import { clusterNameserverByFamily } from '../src/core/addresses/dns-names.ts'
+import { projectRoot } from '../test/project-root.ts'
 import { DockerHost, saveStubImage } from '../test/runtimes/docker-host.ts'
 import { eventually } from '../test/runtimes/machine.ts'
-import { projectRoot } from '../test/tiers.ts'
 import { addLans } from './fast-path-hosts.ts'
 import { type ByHost, type Endpoint, endpointOf } from './packets.ts'
 

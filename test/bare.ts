@@ -12,7 +12,7 @@ import { dirname, join } from 'node:path'
 import { run, stopProcess } from '../simulations/lab/programs.ts'
 import { registerCleanup, runMainWithCleanup } from '../simulations/lab/run-with-cleanup.ts'
 import { MinimalDebianRootfs } from './deploy/bare-debian.ts'
-import { projectRoot } from './tiers.ts'
+import { projectRoot } from './project-root.ts'
 
 const home = '/home/user'
 const sources = `${home}/starling`

@@ -2,7 +2,8 @@
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { concurrencyLimitOf, needsRealHost, projectRoot } from './tiers.ts'
+import { projectRoot } from './project-root.ts'
+import { concurrencyLimitOf, needsRealHost } from './tiers.ts'
 
 /** Seconds by test file, with other files running beside it. */
 export type Durations = ReadonlyMap<string, number>

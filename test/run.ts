@@ -14,8 +14,9 @@ import { inStartOrder, readDurations, recordDurations } from './durations.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './parallel-jobs.ts'
 import { checkAllProblemsWereCaused } from './problem-coverage.ts'
+import { projectRoot } from './project-root.ts'
 import { parseTestSelection, type TestSelection } from './selection.ts'
-import { concurrencyLimitOf, projectRoot, selectTests, type TestTier, tierOf } from './tiers.ts'
+import { concurrencyLimitOf, selectTests, type TestTier, tierOf } from './tiers.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {

@@ -3,15 +3,9 @@
 import { spawnSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
 import { readDurations } from './durations.ts'
+import { projectRoot } from './project-root.ts'
 import { divideTests, sliceNumbers, sliceOfCommit } from './slices.ts'
-import {
-  listTestFiles,
-  projectRoot,
-  selectTests,
-  systemTestGroupOf,
-  type TestTier,
-  tierOf,
-} from './tiers.ts'
+import { listTestFiles, selectTests, systemTestGroupOf, type TestTier, tierOf } from './tiers.ts'
 
 export interface TestSelection {
   readonly files: readonly string[]

@@ -6,9 +6,10 @@ import { join, matchesGlob } from 'node:path'
 import { describe, it } from 'node:test'
 import { parse } from 'yaml'
 import { inStartOrder, readDurations } from './durations.ts'
+import { projectRoot } from './project-root.ts'
 import { parseTestSelection, type TestSelection } from './selection.ts'
 import { divideTests, mainCaseGlobs, sliceNumbers, sliceOfCommit } from './slices.ts'
-import { listTestFiles, projectRoot } from './tiers.ts'
+import { listTestFiles } from './tiers.ts'
 
 const all = listTestFiles(join(projectRoot, 'test'))
 const read = (file: string): string => readFileSync(join(projectRoot, file), 'utf8')

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { test } from 'node:test'
-import { projectRoot } from './tiers.ts'
+import { projectRoot } from './project-root.ts'
 
 const readFiles = (glob: string): [path: string, text: string][] =>
   globSync(glob, { cwd: projectRoot }).map((path) => [

@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { runTestFile, type TestFileResult } from './file-run.ts'
+import { projectRoot } from './project-root.ts'
 import {
   cpuIntensiveTestGlobs,
   listTestFiles,
   longTierTestGlobs,
-  projectRoot,
   selectTests,
   solitaryTestGlobs,
   systemTestGlobsByGroup,

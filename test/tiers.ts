@@ -3,10 +3,9 @@
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
 import { concurrencyMax } from './parallel-jobs.ts'
+import { projectRoot } from './project-root.ts'
 
 export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
-
-export const projectRoot = join(import.meta.dirname, '..')
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
 export const longTierTestGlobs: readonly string[] = [

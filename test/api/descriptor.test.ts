@@ -18,7 +18,7 @@ import { mergeProtoDescriptors, type ProtoFile } from '../../src/api/service.ts'
 import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import baseFiles from '../../src/wire/proto/files.json' with { type: 'json' }
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { generateMessageTypes } from './message-types.ts'
 import { reflectionProto } from './reflection-proto.ts'
 

@@ -8,7 +8,7 @@ import { loadConfig, stringifySetting } from '../../src/config/config.ts'
 import { listFirewallNeeds } from '../../src/config/firewall-needs.ts'
 import { settingsSchemaOf } from '../../src/config/schema.ts'
 import { features } from '../../src/features/features.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 function portsOf(...args: readonly string[]): string[] {
   const key = ['--cluster-key', '5a'.repeat(32)]

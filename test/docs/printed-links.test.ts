@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { anchorsIn } from './markdown.ts'
 
 /** The guides that releases name in their messages and files, each with the anchors and quoted titles that they use. */

@@ -2,7 +2,7 @@
 
 import protobuf from 'protobufjs'
 import { joinedProto } from '../../packaging/proto.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import type { JsonField, JsonShape } from './shape.ts'
 
 const { root } = protobuf.parse(joinedProto(projectRoot), { alternateCommentMode: true })

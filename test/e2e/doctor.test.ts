@@ -12,7 +12,7 @@ import type { CheckVerdict, GatewayProbe, ReportLine } from '../../src/cli/docto
 import { collectDoctorChecks } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { firewalldTable } from './firewalld.ts'
 import {
   copyProgramWithFakeVersion,

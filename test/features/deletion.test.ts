@@ -20,7 +20,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import ts from 'typescript'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 const copy = mkdtempSync(join(tmpdir(), 'starling-deletion-'))
 after(() => rmSync(copy, { recursive: true }))

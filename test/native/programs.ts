@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { ownPlatform, programs } from '../../packaging/native.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 export type ProgramName = keyof typeof programs
 

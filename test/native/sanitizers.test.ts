@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { run, runAllowingFailure } from '../../simulations/lab/programs.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { buildDirectory, programNames, sanitizerFlags, sourcesOf } from './programs.ts'
 
 const testFiles = [

@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { version } from '../../src/config/version.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 export const releaseDirectory = join(projectRoot, 'release')
 export const imageArchivePath = join(releaseDirectory, `starling-${version}.oci.tar`)

@@ -11,10 +11,10 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { run, stopProcess } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
 import { runShellCommand, until, withLab } from '../e2e/lab.ts'
+import { projectRoot } from '../project-root.ts'
 import { DockerHost, type DockerHostKind } from '../runtimes/docker-host.ts'
 import { lineForOtherHosts, waitUntilOk } from '../runtimes/image-host.ts'
 import { eventually } from '../runtimes/machine.ts'
-import { projectRoot } from '../tiers.ts'
 import { imageArchivePath } from './files.ts'
 
 const workflow = {

@@ -13,7 +13,7 @@ import { type LabProgramResult, run } from '../../simulations/lab/programs.ts'
 import { MinimalDebianRootfs } from '../deploy/bare-debian.ts'
 import { BootedSystem } from '../deploy/booted.ts'
 import { runShellCommand } from '../e2e/lab.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { addWebServer } from './images.ts'
 import { MachineWithShell } from './machine.ts'
 

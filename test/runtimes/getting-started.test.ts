@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { startDnsmasq } from '../../simulations/lab/dns.ts'
 import { withLab } from '../e2e/lab.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 import { DockerHost, makePackageAndImage } from './docker-host.ts'
 import { eventually } from './machine.ts'
 

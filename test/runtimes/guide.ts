@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 /**
  * Returns code block number `index` under a heading. `placeholders` maps words such as NODE to the values to

@@ -17,7 +17,7 @@ import {
   runAllowingFailure,
   waitForExit,
 } from '../../simulations/lab/programs.ts'
-import { projectRoot } from '../tiers.ts'
+import { projectRoot } from '../project-root.ts'
 
 /** The directories whose contents survive a simulated reboot, unlike /run. */
 const persistentDirectories = [

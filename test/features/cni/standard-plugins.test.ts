@@ -17,7 +17,7 @@ import { join } from 'node:path'
 import { before, type TestContext, test } from 'node:test'
 import { uninstallCniPluginAndNetworks } from '../../../src/features/cni/installation.ts'
 import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
-import { projectRoot } from '../../tiers.ts'
+import { projectRoot } from '../../project-root.ts'
 import { ensureNativePluginBuilt } from './wire/plugins.ts'
 
 const launcher = join(projectRoot, `dist/native/linux-${process.arch}/starling-ipam`)

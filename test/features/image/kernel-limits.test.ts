@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { raiseKernelLimits } from '../../../src/features/image/kernel-limits.ts'
-import { projectRoot } from '../../tiers.ts'
+import { projectRoot } from '../../project-root.ts'
 
 // These sysctls are not namespaced, so a test must not write the real ones.
 test("raises the package's limits, but lowers none, and goes on after one that is hidden", async () => {

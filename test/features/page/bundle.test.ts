@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { buildPageInMemory } from '../../../packaging/page.ts'
-import { projectRoot } from '../../tiers.ts'
+import { projectRoot } from '../../project-root.ts'
 
 test('the page has no code of the address parser', async () => {
   const { outputs } = await buildPageInMemory(projectRoot)

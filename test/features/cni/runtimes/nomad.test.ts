@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runtimesDirectory } from '../../../../setup/runtimes.ts'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
@@ -16,7 +17,6 @@ import {
   seedAddressesInGuides,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
-import { projectRoot } from '../../../tiers.ts'
 import { acquireNomadLock, configureNomad, startNomad } from './nomad.ts'
 
 const page = 'docs/reference/nomad.md'

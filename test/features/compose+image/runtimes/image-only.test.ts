@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import {
   bootWithImages,
   containersGuide,
@@ -12,7 +13,6 @@ import {
 } from '../../../runtimes/image-host.ts'
 import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const files = {
   'compose.yaml': `include: [parts/db.yaml]

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { projectRoot } from '../../../project-root.ts'
 import { enableUfw, startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
@@ -13,7 +14,6 @@ import {
   seedAddressesInGuides,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const page = 'docs/reference/container.md'
 const inWeb = 'docker exec web'

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { type DockerHost, makePackageAndImage } from '../../../runtimes/docker-host.ts'
 import {
   bootWithImages,
@@ -19,7 +20,6 @@ import {
 import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertNoPingLost } from '../../../runtimes/pings.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const ownFlags = '--dns-resolver none'
 const runWeb = (name: string, project: string, flags = '') =>

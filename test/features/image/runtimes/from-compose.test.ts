@@ -8,6 +8,7 @@ import {
   latestReleaseCommit,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { bootWithImages, down, starling, up, waitUntilOk } from '../../../runtimes/image-host.ts'
@@ -15,7 +16,6 @@ import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
 import { seedAddressesInGuides } from '../../../runtimes/pair.ts'
 import { assertNoPingLost } from '../../../runtimes/pings.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const reference = readCodeBlockFromGuide.bind(null, 'docs/reference/container.md')
 const released = 'starling:released'

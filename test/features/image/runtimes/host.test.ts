@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runShellCommand, withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import {
   bootWithImages,
   deriveImage,
@@ -20,7 +21,6 @@ import {
   canPingAddress,
   reachableTargets,
 } from '../../../runtimes/neighbouring-hosts.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 /** The IPv4 subnet has five addresses for containers. */
 const flags =

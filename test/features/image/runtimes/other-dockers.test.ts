@@ -5,10 +5,10 @@ import { rm } from 'node:fs/promises'
 import { test } from 'node:test'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
 import { withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { bootWithImages, starling, up, waitUntilOk } from '../../../runtimes/image-host.ts'
 import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const socket = '/srv/docker/engine.sock'
 const daemonJson = { 'live-restore': true, init: true, dns: ['192.0.2.1'] }

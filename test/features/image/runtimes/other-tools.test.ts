@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { until, withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { type DockerHost, makePackageAndImage } from '../../../runtimes/docker-host.ts'
 import {
   bootWithImages,
@@ -18,7 +19,6 @@ import {
   addressesBehindHost,
   canPingAddress,
 } from '../../../runtimes/neighbouring-hosts.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const flags = '--interface eth0 --dns-resolver none --pool 10.48.0.0/12'
 const startContainer = `docker run --rm --network starling ${webImage} true`

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { DockerHost } from '../../../runtimes/docker-host.ts'
 import { down, inventoryOf, starling, up } from '../../../runtimes/image-host.ts'
 import { saveImages } from '../../../runtimes/images.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 test('up, set and down work with userns-remap', () =>
   withLab('image-userns', async (lab) => {

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { projectRoot } from '../../../project-root.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { starling, up } from '../../../runtimes/image-host.ts'
 import { webImage } from '../../../runtimes/images.ts'
@@ -11,7 +12,6 @@ import {
   runOnBothMachines,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 test('hosts without systemd encrypt, take the invitation from a file, and survive a reboot', () =>
   withTwoMachines('image-plain', { starling: projectRoot }, async (pair, images) => {

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
+import { projectRoot } from '../../../project-root.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
-import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoPacketLoss,

@@ -9,10 +9,10 @@ import {
   extractEarlierVersion,
   lastReleaseWithoutEncryption,
 } from '../../../../simulations/chaos/earlier-version.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoPacketLoss,

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoPacketLoss,

@@ -30,7 +30,7 @@ import {
 } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
-import { projectRoot } from '../../../tiers.ts'
+import { projectRoot } from '../../../project-root.ts'
 import {
   assertChecksAreHidden,
   assertProblemGetsReported,

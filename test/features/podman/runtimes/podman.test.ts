@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { basename } from 'node:path'
 import { test } from 'node:test'
 import { findUnusedSlash24 } from '../../../e2e/lab.ts'
+import { projectRoot } from '../../../project-root.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
@@ -17,7 +18,6 @@ import {
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
-import { projectRoot } from '../../../tiers.ts'
 
 const page = 'docs/guides/podman.md'
 const pools = '--pool 172.16.0.0/12,fd00:10::/40'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { runAllowingFailure } from '../../../../simulations/lab/programs.ts'
-import { projectRoot } from '../../../tiers.ts'
+import { projectRoot } from '../../../project-root.ts'
 
 /** Plays a scenario, and fails with its whole output if it finds a violation. */
 export async function playChaos(options: string): Promise<void> {
