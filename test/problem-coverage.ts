@@ -30,7 +30,7 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['label-in-pod', 'projects of real runtimes'],
   ['podman-database-missing', 'projects of real runtimes'],
   ['label-on-shared-network', 'projects of real runtimes'],
-  ['lost-at-boot', 'stock-kernel'],
+  ['lost-at-boot', 'bridge-netfilter'],
   ['lists-missing', 'lists in the core'],
   ['not-converged', 'convergence in the core'],
   ['monitor-died', "netlink's monitor"],

@@ -6,23 +6,26 @@ import { executable } from '../../simulations/lab/host.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { runInStockKernelVm } from '../../simulations/lab/virtual-machine.ts'
 
-/** Runs `earlier` and then `file` in one boot of the emulated machine. Fails unless all their tests pass. */
+interface Boot {
+  readonly kernelOptions?: string
+  /** A command that runs the tests, which it gets as its arguments. */
+  readonly wrapper?: readonly string[]
+  readonly timeoutMs: number
+}
+
+/** Boots the emulated machine for `file`. Fails unless all its tests pass. */
 export async function runTestsOnStockKernel(
   t: TestContext,
   file: string,
-  {
-    earlier = [],
-    kernelOptions = '',
-    timeoutMs,
-  }: { earlier?: readonly string[]; kernelOptions?: string; timeoutMs: number },
+  { kernelOptions = '', wrapper = [], timeoutMs }: Boot,
 ): Promise<void> {
   // Stripping the types of the sources would take long in the emulator. Load them here, without running a test, to
   // fill the compile cache.
   await run([process.execPath, '--test-skip-pattern=.', file])
   const cache = `NODE_COMPILE_CACHE=${process.env.NODE_COMPILE_CACHE ?? ''}`
-  const tests = [...earlier.flatMap((each) => ['--import', each]), file]
+  const tests = [process.execPath, '--test-reporter=tap', file]
   const { exitCode, stdout } = await runInStockKernelVm(
-    ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
+    [...wrapper, 'env', `LAB_PROGRAM=${executable}`, cache, ...tests],
     timeoutMs,
     kernelOptions,
   )

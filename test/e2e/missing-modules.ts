@@ -1,6 +1,6 @@
 /**
  * Tests how starling reports missing kernel modules, by hiding the modules and then restoring them step by step.
- * stock-kernel.test.ts runs this file in an emulated machine.
+ * missing-modules.test.ts runs this file in an emulated machine.
  */
 
 import assert from 'node:assert/strict'

@@ -7,5 +7,5 @@ import { runTestsOnStockKernel } from '../../../e2e/emulated-tests.ts'
 test('everything works without IPv6, and status names a missing module', (t) =>
   runTestsOnStockKernel(t, join(import.meta.dirname, 'kernel-parts.ts'), {
     kernelOptions: 'ipv6.disable=1',
-    timeoutMs: 14 * 60_000,
+    timeoutMs: 29 * 60_000,
   }))

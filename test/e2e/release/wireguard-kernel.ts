@@ -1,18 +1,18 @@
-/** Tests the kernel's own WireGuard device. stock-kernel.test.ts runs this in an emulated machine. */
+/** Tests the kernel's own WireGuard device. wireguard-kernel.test.ts runs this in an emulated machine. */
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
-import { ip } from '../../simulations/lab/iproute.ts'
-import { run } from '../../simulations/lab/programs.ts'
-import { parseAddressOrThrow, parsePrefixOrThrow } from '../../simulations/parse-or-throw.ts'
-import { formatEndpoint } from '../../src/adapters/netlink/wireguard/control.ts'
-import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
-import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
-import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peer-planner.ts'
-import { runShellCommand, until, withLab } from './lab.ts'
-import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from './pair.ts'
-import { startCanaryTraffic, startPlaintextDetector } from './plaintext-detector.ts'
+import { ip } from '../../../simulations/lab/iproute.ts'
+import { run } from '../../../simulations/lab/programs.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../simulations/parse-or-throw.ts'
+import { formatEndpoint } from '../../../src/adapters/netlink/wireguard/control.ts'
+import { KernelWireguardControl } from '../../../src/adapters/netlink/wireguard/kernel-control.ts'
+import type { WireguardPeer } from '../../../src/core/kernel/resources.ts'
+import { WireguardPeerPlanner } from '../../../src/core/paths/encryption/wireguard-peer-planner.ts'
+import { runShellCommand, until, withLab } from '../lab.ts'
+import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from '../pair.ts'
+import { startCanaryTraffic, startPlaintextDetector } from '../plaintext-detector.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
   await ip('link add many type wireguard')

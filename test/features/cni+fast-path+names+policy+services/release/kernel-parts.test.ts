@@ -6,5 +6,5 @@ import { runTestsOnStockKernel } from '../../../e2e/emulated-tests.ts'
 
 test('without a part of the kernel, the rest works, and status names that part', (t) =>
   runTestsOnStockKernel(t, join(import.meta.dirname, 'kernel-parts.ts'), {
-    timeoutMs: 14 * 60_000,
+    timeoutMs: 29 * 60_000,
   }))

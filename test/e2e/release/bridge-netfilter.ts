@@ -1,18 +1,18 @@
 /**
- * Switches isolation on where nothing has loaded br_netfilter. stock-kernel.test.ts runs this file in an emulated
- * machine, whose own network namespace and /etc it changes.
+ * Switches isolation on where nothing has loaded br_netfilter. bridge-netfilter.test.ts runs this file in an
+ * emulated machine, whose own network namespace and /etc it changes.
  */
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { existsSync, globSync } from 'node:fs'
 import { test } from 'node:test'
-import { executable } from '../../simulations/lab/host.ts'
-import { run, runAllowingFailure } from '../../simulations/lab/programs.ts'
-import { ApiError, withApiClient } from '../../src/api/client.ts'
-import { fetchStatus } from '../../src/cli/session.ts'
-import { defaultSocketPath } from '../../src/config/socket-path.ts'
-import { until } from './lab.ts'
+import { executable } from '../../../simulations/lab/host.ts'
+import { run, runAllowingFailure } from '../../../simulations/lab/programs.ts'
+import { ApiError, withApiClient } from '../../../src/api/client.ts'
+import { fetchStatus } from '../../../src/cli/session.ts'
+import { defaultSocketPath } from '../../../src/config/socket-path.ts'
+import { until } from '../lab.ts'
 
 const sh = (script: string) => run(['sh', '-ec', script])
 const starling = [process.execPath, executable] as const
