@@ -16,7 +16,7 @@ const hostKinds = [
 ] as const
 
 export const compose: Benchmark = async ({ quick, print }) => {
-  const lacking = installRuntimes()
+  const lacking = await installRuntimes()
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {

@@ -16,7 +16,7 @@ const hostKinds = [
 const occasions = ['boot', 'restart'] as const
 
 export const dockerStart: Benchmark = async ({ quick, print }) => {
-  const lacking = installRuntimes()
+  const lacking = await installRuntimes()
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const rounds = quick ? 1 : 5
   const lab = new Lab({ name: `starling-bench-${process.pid}` })

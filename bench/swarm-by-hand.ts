@@ -12,7 +12,7 @@ import { namesKnown } from './swarm-names.ts'
 const goal = { ratioMin: 0.97 }
 
 export const swarmByHand: Benchmark = async ({ quick, print }) => {
-  const lacking = installRuntimes()
+  const lacking = await installRuntimes()
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const repetitions = quick ? { rounds: 1, turns: 5 } : { rounds: 15, turns: 100 }
   const lab = new Lab({ name: `starling-bench-${process.pid}` })

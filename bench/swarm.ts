@@ -22,7 +22,7 @@ import { cpuTimes, rates } from './swarm-traffic.ts'
 
 export const swarm: Benchmark = async (options) => {
   const { quick, print } = options
-  const lacking = isThere('iperf3') ? installRuntimes() : 'this machine lacks iperf3'
+  const lacking = isThere('iperf3') ? await installRuntimes() : 'this machine lacks iperf3'
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const sizes = quick ? { rounds: 1, seconds: 1 } : { rounds: 25, seconds: 1 }
   const lab = new Lab({ name: `starling-bench-${process.pid}` })

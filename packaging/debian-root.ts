@@ -6,6 +6,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { retryDownload } from '../setup/download.ts'
 
 interface Wanted {
   readonly suite: 'bullseye' | 'bookworm' | 'trixie'
@@ -38,9 +39,9 @@ export async function debianRoot(wanted: Wanted): Promise<string> {
   return root
 }
 
-/** Takes today's versions, with Debian's security updates. `root` must be empty or missing. */
+/** Takes today's versions, with Debian's security updates. Replaces whatever `root` contains. */
 export async function unpackDebian(wanted: Wanted, root: string): Promise<void> {
-  await promisify(execFile)('mmdebstrap', [
+  const words = [
     ...['--quiet', '--variant=extract', '--mode=chrootless', '--skip=check/qemu'],
     `--architectures=${architectureOf(wanted)}`,
     `--include=${wanted.packages.join()}`,
@@ -48,7 +49,11 @@ export async function unpackDebian(wanted: Wanted, root: string): Promise<void> 
       ? [`--extract-hook=install -D -t '${wanted.keepIn}' "$1"/var/cache/apt/archives/*.deb`]
       : []),
     ...[wanted.suite, root],
-  ])
+  ]
+  await retryDownload(`packages of Debian ${wanted.suite}`, async () => {
+    await rm(root, { recursive: true, force: true })
+    await promisify(execFile)('mmdebstrap', words)
+  })
 }
 
 const architectureOf = ({ architecture }: Wanted): string =>

@@ -7,6 +7,7 @@ import { createHash } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { run } from '../simulations/lab/programs.ts'
+import { retryDownload } from './download.ts'
 
 const packages = [
   ...['systemd', 'dbus', 'apt', 'hostname', 'mount', 'iproute2', 'procps', 'nftables', 'iptables'],
@@ -29,9 +30,9 @@ export async function debianTesting(): Promise<string> {
   ]
   // Several tests may ask at once, and an interrupted run must not leave half a system in place.
   const script =
-    '[ -e "$0" ] || { rm -rf "$0.draft"; mmdebstrap "$@" forky "$0.draft" && mv "$0.draft" "$0"; }'
-  await run(['flock', `${root}.lock`, 'sh', '-c', script, root, ...options], {
-    timeoutMs: 600_000,
-  })
+    '[ -e "$0" ] || { rm -rf --one-file-system "$0.draft"; mmdebstrap "$@" forky "$0.draft" && mv "$0.draft" "$0"; }'
+  await retryDownload('Debian testing', () =>
+    run(['flock', `${root}.lock`, 'sh', '-c', script, root, ...options], { timeoutMs: 600_000 }),
+  )
   return root
 }

@@ -1,8 +1,9 @@
 /** Pins the runtimes that `npm run test:runtimes` takes from conda-forge, because Debian's are too old. */
 
-import { spawnSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { globSync } from 'node:fs'
 import { join } from 'node:path'
+import { retryDownload } from './download.ts'
 import { isThere } from './machine.ts'
 
 const versions: Readonly<Record<string, string>> = {
@@ -22,10 +23,11 @@ export const runtimesDirectory = join(import.meta.dirname, '../node_modules/.cac
 export const compose2Directory = `${runtimesDirectory}-compose-2`
 
 /** Returns what went wrong, or undefined once all are installed. */
-export const installRuntimes = (): string | undefined =>
-  install(runtimesDirectory, versions) ?? install(compose2Directory, { 'docker-compose': '2.40.1' })
+export const installRuntimes = async (): Promise<string | undefined> =>
+  (await install(runtimesDirectory, versions)) ??
+  install(compose2Directory, { 'docker-compose': '2.40.1' })
 
-function install(directory: string, wanted: typeof versions): string | undefined {
+async function install(directory: string, wanted: typeof versions): Promise<string | undefined> {
   const pins = Object.entries(wanted)
   const cwd = join(directory, 'conda-meta')
   if (pins.every((pin) => globSync(`${pin.join('-')}-*.json`, { cwd }).length > 0)) return undefined
@@ -35,6 +37,10 @@ function install(directory: string, wanted: typeof versions): string | undefined
   console.error(`setup: installing by micromamba: ${packages.join(', ')}`)
   const channel = ['--override-channels', '--channel', 'conda-forge']
   const words = ['create', '--yes', '--quiet', '--prefix', directory, ...channel]
-  const { status } = spawnSync('micromamba', [...words, ...packages], { stdio: 'inherit' })
-  return status === 0 ? undefined : 'micromamba could not install the runtimes'
+  return retryDownload('the runtimes', async () =>
+    execFileSync('micromamba', [...words, ...packages], { stdio: 'inherit' }),
+  ).then(
+    () => undefined,
+    () => 'micromamba could not install the runtimes',
+  )
 }

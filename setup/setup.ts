@@ -1,7 +1,8 @@
-/** Implements `npm run setup`, which installs the missing Debian packages that the tests need. */
+/** Implements `npm run setup`, which prepares a machine for the tests that need root. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { retryDownload } from './download.ts'
 import { allPackages, isThere, type Lack, lacking, path, textOf } from './machine.ts'
 import { withoutDaemons } from './no-daemons.ts'
 
@@ -10,9 +11,9 @@ const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 const print = (line: string): void => console.error(`setup: ${line}`)
 const packages = process.argv.includes('--release') ? allPackages : undefined
 
-process.exitCode = await setUp()
+process.exitCode = await installMissing()
 
-async function setUp(): Promise<number> {
+async function installMissing(): Promise<number> {
   const missing = lacking(packages)
   if (missing.length === 0) {
     print('nothing is missing.')
@@ -52,13 +53,17 @@ async function install(missing: readonly Lack[]): Promise<boolean> {
     return code === 0
   }
   for (const signal of signals) process.on(signal, pass)
+  const names = missing.map((lack) => lack.package)
   try {
-    // An unrelated package source may be unreachable. Only the installation itself matters.
-    await aptGet('update')
-    if (interrupted) return false
-    const names = missing.map((lack) => lack.package)
-    const installed = await aptGet('install', '--no-install-recommends', ...names)
-    return installed && !interrupted
+    await retryDownload('the packages', async () => {
+      // An unrelated package source may be unreachable. Only the installation itself matters.
+      if (!interrupted) await aptGet('update')
+      if (interrupted || (await aptGet('install', '--no-install-recommends', ...names))) return
+      if (!interrupted) throw new Error('apt-get install failed')
+    })
+    return !interrupted
+  } catch {
+    return false
   } finally {
     for (const signal of signals) process.off(signal, pass)
   }

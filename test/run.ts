@@ -47,7 +47,9 @@ async function main(args: string[]): Promise<number> {
     ...([...tiers].some((each) => each !== 'quick' && each !== 'long')
       ? missingRequirements()
       : []),
-    ...(tiers.has('runtimes') || tiers.has('release') ? [installRuntimes() ?? []].flat() : []),
+    ...(tiers.has('runtimes') || tiers.has('release')
+      ? [(await installRuntimes()) ?? []].flat()
+      : []),
   ]
   for (const line of blockers) console.error(`cannot test: ${line}`)
   if (blockers.length > 0) return 1

@@ -57,7 +57,7 @@ const qemuMachines = {
 /**
  * Runs a command in a guest that sees this machine's files. Changes to them are discarded. `stdout` includes stderr.
  */
-export function runInStockKernelVm(
+export async function runInStockKernelVm(
   command: readonly string[],
   timeoutMs: number,
   kernelOptions = '',
@@ -66,7 +66,7 @@ export function runInStockKernelVm(
   const guest = {
     machine: qemuMachines.amd64,
     root: '/',
-    kernel: stockKernel(),
+    kernel: await stockKernel(),
     kernelOptions,
     cwd: process.cwd(),
   }

@@ -162,6 +162,18 @@ describe('npm run setup', () => {
     assert.equal(existsSync(machine.policyRcPath), false)
   })
 
+  it('tries again if the first download fails', async () => {
+    const failOnce = '[ -e /usr/bin/tried ] || { : > /usr/bin/tried; exit 100; }'
+    machine.installAptGet(`${failOnce}\n${installing}`)
+    const { exitCode, stderr } = await machine.run(setup)
+    assert.match(stderr, /^setup: could not download the packages, trying again: /m)
+    assert.equal(exitCode, 0)
+    assert.deepEqual(
+      machine.aptGetCalls.map((call) => call.split(' ')[0]),
+      ['update', 'install', 'update', 'install'],
+    )
+  })
+
   it('fails if a package no longer contains what is needed', async () => {
     machine.installAptGet('')
     const { exitCode, stderr } = await machine.run(setup)
