@@ -2,6 +2,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { blocksNestedContainers, enableNestedContainers } from './cgroup-nesting.ts'
 import { retryDownload } from './download.ts'
 import { allPackages, isThere, type Lack, lacking, path, textOf } from './machine.ts'
 import { withoutDaemons } from './no-daemons.ts'
@@ -12,6 +13,17 @@ const print = (line: string): void => console.error(`setup: ${line}`)
 const packages = process.argv.includes('--release') ? allPackages : undefined
 
 process.exitCode = await installMissing()
+if (blocksNestedContainers()) prepareCgroups()
+
+function prepareCgroups(): void {
+  try {
+    enableNestedContainers()
+    print("moved this container's processes to the cgroup /init, so that it can run containers.")
+  } catch (error) {
+    // Not a failure, because the packages may be meant for an image. The tests refuse to start here.
+    print(`this container cannot run others (${error}). The tests need root in a privileged one.`)
+  }
+}
 
 async function installMissing(): Promise<number> {
   const missing = lacking(packages)

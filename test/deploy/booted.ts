@@ -123,14 +123,17 @@ async function listCgroupMounts(types: RegExp): Promise<string[]> {
  * directory.
  */
 function bootScript(name: string, root: string, groups: readonly string[]): string {
-  return [
+  // Only the forked child enters them. On cgroup v2, systemd gets no controllers while a process that it cannot see
+  // stays in its top cgroup.
+  const enter = [
     'set -e',
     ...groups.flatMap((group) => [
       `mkdir -p ${group}/${name}`,
-      `echo $$ > ${group}/${name}/cgroup.procs`,
+      `echo 0 > ${group}/${name}/cgroup.procs`,
     ]),
-    `exec unshare --mount --pid --fork --kill-child --uts --ipc --cgroup sh -c '${mountAndInitScript(name, root, groups)}'`,
+    'exec unshare --cgroup sh -c "$0"',
   ].join('\n')
+  return `exec unshare --mount --pid --fork --kill-child --uts --ipc sh -c '${enter}' '${mountAndInitScript(name, root, groups)}'`
 }
 
 /**

@@ -10,13 +10,10 @@ import { countOpenFileDescriptors } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { EvidenceThatFaultTookEffect } from '../evaluation/log-line.ts'
+import { memoryCgroupOf, readThrottleCount } from './cgroup.ts'
 import { type FaultInjector, FaultNotApplicable, faultActivationTimeoutMs } from './fault.ts'
 
 const starvedCpus = '0.05'
-const coarseStepBytes = 2 << 20
-const coarseStepsMax = 30
-const fineStepBytes = 256 << 10
-const fineStepsMax = 8
 /** The number of API sessions to open in each batch while exhausting the agent's memory. */
 const sessionsPerBatch = 100
 const batchesMax = 4
@@ -140,7 +137,7 @@ export const downgradeAgents: FaultInjector = async ({ cluster, hosts }) => {
 /** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
 export const limitAgentMemory: FaultInjector = async ({ cluster, host }) => {
   const pid = await runningAgentPid(host)
-  const group = await cgroupDirectoryOf(pid, 'memory')
+  const { limitToCurrentUse, readLimitHits } = await memoryCgroupOf(pid)
   const limit = async (bytes: number): Promise<boolean> => {
     const words = [
       'update',
@@ -152,24 +149,8 @@ export const limitAgentMemory: FaultInjector = async ({ cluster, host }) => {
     ]
     return (await cluster.docker.runAllowingFailure(words)).exitCode === 0
   }
-  // Reads how often the memory limit was hit. Returns infinity if the cgroup is gone, which means that the process has
-  // exited.
-  const readLimitHits = async () =>
-    Number(await readFile(`${group}/memory.failcnt`, 'utf8').catch(() => Number.POSITIVE_INFINITY))
   const before = await readLimitHits()
-  const stat = await readFile(`${group}/memory.stat`, 'utf8')
-  let limitBytes = Number(/^total_rss (\d+)$/m.exec(stat)?.[1])
-  // Search for the lowest memory limit that Docker accepts, starting at the RSS. The RSS itself is too low, because a
-  // varying amount of kernel memory also counts towards the limit.
-  for (let tries = 0; tries < coarseStepsMax && !(await limit(limitBytes)); tries += 1)
-    limitBytes += coarseStepBytes
-  for (
-    let tries = 0;
-    tries < fineStepsMax && (await limit(limitBytes - fineStepBytes));
-    tries += 1
-  ) {
-    limitBytes -= fineStepBytes
-  }
+  await limitToCurrentUse(limit)
   const sessions: ClientHttp2Session[] = []
   for (let wave = 0; wave < batchesMax && (await readLimitHits()) === before; wave += 1) {
     sessions.push(...Array.from({ length: sessionsPerBatch }, () => openAgentSession(host)))
@@ -233,22 +214,6 @@ async function waitForNewProcess(
 async function isStopped(pid: number): Promise<boolean> {
   const status = await readFile(`/proc/${pid}/status`, 'utf8')
   return /^State:\s+T/m.test(status)
-}
-
-/** Returns how often the process's cgroup was throttled for exceeding its CPU quota. */
-async function readThrottleCount(pid: number): Promise<number> {
-  const stat = await readFile(`${await cgroupDirectoryOf(pid, 'cpu')}/cpu.stat`, 'utf8')
-  return Number(/^nr_throttled (\d+)/m.exec(stat)?.[1] ?? 0)
-}
-
-/** The directory of the process's control group. */
-async function cgroupDirectoryOf(pid: number, controller: string): Promise<string> {
-  const groups = await readFile(`/proc/${pid}/cgroup`, 'utf8')
-  for (const line of groups.split('\n')) {
-    const [, controllers = '', path = ''] = line.split(':')
-    if (controllers.split(',').includes(controller)) return `/sys/fs/cgroup/${controller}${path}`
-  }
-  throw new FaultNotApplicable(`no control group of the controller ${controller}`)
 }
 
 async function readOpenFileLimit(pid: number): Promise<number> {
