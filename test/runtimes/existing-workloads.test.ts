@@ -173,7 +173,9 @@ test('starling is a guest', (t) =>
       await h1.sh('iptables -I INPUT -i br-+ -p udp --dport 53 -j DROP')
       await eventually(h1, 'starling status || true', /queries from br-.*\[dns-dropped]/s)
       await h1.sh('iptables -D INPUT 1')
-      assert.ok(!(await h1.succeeds(`${inProxy} getent hosts db`)), "the shop's db is not found")
+      // The proxy gets answers, but not for the shop's db. Docker's own errors have other exit codes.
+      await h1.sh(`${inProxy} getent hosts cache`)
+      assert.equal((await h1.tryScript(`${inProxy} getent hosts db`)).exitCode, 2)
       await h1.sh(`${compose} stop web`)
       assert.equal(await h1.sh(`${inProxy} musl-lookup web`), '255.255.255.255')
       await h1.sh(`${compose} down`)

@@ -34,7 +34,7 @@ await Promise.all(
   [
     udp.bind(80),
     healthCheckServer.listen(8080, healthCheckAddress),
-    ...[80, 81].map((port) => createTcpServer().listen(port)),
+    ...[80, 81, 82].map((port) => createTcpServer().listen(port)),
   ].map((each) => once(each, 'listening')),
 )
 console.log('ready')
@@ -67,8 +67,8 @@ async function sendRequest(call: RequestSentByTestPeer): Promise<string> {
   return answer
 }
 
-function openTcpChannel({ to, port = 80 }: RequestSentByTestPeer): Channel {
-  const socket: Socket = connect(port, to).on('error', ignore)
+function openTcpChannel({ to, port = 80, sourcePort = 0 }: RequestSentByTestPeer): Channel {
+  const socket: Socket = connect({ host: to, port, localPort: sourcePort }).on('error', ignore)
   const lines = createInterface({ input: socket }).on('error', ignore)
   return {
     async request(bytes) {
@@ -80,8 +80,9 @@ function openTcpChannel({ to, port = 80 }: RequestSentByTestPeer): Channel {
   }
 }
 
-function openUdpChannel({ to, port = 80 }: RequestSentByTestPeer): Channel {
+function openUdpChannel({ to, port = 80, sourcePort = 0 }: RequestSentByTestPeer): Channel {
   const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)
+  socket.bind(sourcePort)
   const connected = new Promise<void>((resolve) => socket.connect(port, to, resolve))
   return {
     async request() {

@@ -6,8 +6,9 @@ import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
 
 export interface RequestSentByTestPeer {
   readonly to: string
-  /** The destination port, 80 by default. Peers serve TCP on 80, 81 and 8080, and UDP on 80. */
+  /** The destination port, 80 by default. Peers serve TCP on 80 to 82 and 8080, and UDP on 80. */
   readonly port?: number
+  readonly sourcePort?: number
   readonly isUdp?: boolean
   readonly count?: number
   /** If set, the client's socket stays open under this name. Later requests that give the same name reuse it. */

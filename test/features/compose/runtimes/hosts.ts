@@ -13,7 +13,7 @@ import {
 
 /** A machine beyond the router. It is also the second resolver, so it accepts TCP on port 53. */
 export const outsideAddress = '192.0.2.80'
-const lanNamesake = '192.0.2.50'
+export const lanNamesake = '192.0.2.50'
 
 export class ComposeLab implements AsyncDisposable {
   readonly router: LabHost

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
-import { ComposeLab, formCluster, outsideAddress } from './hosts.ts'
+import { ComposeLab, formCluster, lanNamesake, outsideAddress } from './hosts.ts'
 
 const serve = 'trap exit TERM; httpd -f -p 0.0.0.0:80 -h /www & wait'
 /** db and migrate call the outside as their first act. The dependencies lead from h2 to h1 and back. */
@@ -43,6 +43,16 @@ const running = (host: DockerHost): Promise<string> =>
   host.sh('docker ps --format {{.Names}} | sort | xargs')
 const call = (from: string, to: string): string =>
   `docker exec shop-${from}-1 wget -qO- ${to}/cgi-bin/who`
+
+/** Returns what glibc and musl answer in a service's container. Rejects if a lookup cannot run. */
+async function lookUp(host: DockerHost, service: string, name: string): Promise<string[]> {
+  const ask = async (program: string, exitCodeIfUnknown: number): Promise<string> => {
+    const script = `${program} ${name} || { [ $? = ${exitCodeIfUnknown} ] && echo unknown; }`
+    const answer = await host.sh(`docker exec shop-${service}-1 sh -c '${script}'`)
+    return answer.split(/\s/)[0] ?? ''
+  }
+  return [await ask('getent ahosts', 2), await ask('musl-lookup', 1)]
+}
 
 test('a project across two hosts', (t) =>
   withLab('spread-life', async (lab) => {
@@ -86,9 +96,8 @@ test('a project across two hosts', (t) =>
           /waiting for db to be healthy.*migrate needs db, which plain Compose runs: .* up -d db; web needs worker, which no host has: .* up -d worker\n/s,
         )
         assert.equal(await running(h1), 'shop-edge-1')
-        assert.ok(
-          !(await h1.succeeds('docker exec shop-edge-1 sh -c "getent hosts db || musl-lookup db"')),
-        )
+        assert.deepEqual(await lookUp(h1, 'edge', 'db.lan'), [lanNamesake, lanNamesake])
+        assert.deepEqual(await lookUp(h1, 'edge', 'db'), ['unknown', 'unknown'])
         await assert.rejects(compose(h1, 'up -d side'), /network_mode ties side to the host of db/)
       },
     )
@@ -126,7 +135,10 @@ test('a project across two hosts', (t) =>
         await assertNothingEscaped()
         await h1.sh(`docker exec shop-web-1 ping -c 1 ${h1.host.address}`)
         await h2.sh('docker exec shop-db-1 ping -c 1 127.0.0.1')
-        assert.ok(!(await h2.succeeds(`docker exec shop-db-1 ping -c 1 -W 1 ${h2.host.address}`)))
+        await assert.rejects(
+          h2.sh(`docker exec shop-db-1 ping -c 1 -W 1 ${h2.host.address}`),
+          /1 packets transmitted, 0 packets received|Network is unreachable/,
+        )
       },
     )
 

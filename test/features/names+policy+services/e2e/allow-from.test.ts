@@ -28,13 +28,13 @@ import {
   waitForBackends,
 } from '../../services/containers.ts'
 import { PeerForServiceTests } from '../../services/peer.ts'
+import { assertShutOut } from '../../services/shut-out.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/outside-access.md')
 const pool = '172.16.0.0/12'
 const vpn = '10.99.0.0/24'
 const listed = [vpn, '10.1.0.74/32', 'fd00:1::74/128']
 const usual = `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --open-forward --dns --dns-resolver none --isolate projects`
-const briefly = { withinMs: 300 }
 
 /** Connects the laptop to a WireGuard of the host, which masquerades it, as most guides for a VPN advise. */
 async function connectVpn(host: LabHost, laptop: LabHost): Promise<void> {
@@ -107,12 +107,13 @@ test('allowFrom says who else may call', (t) =>
     const servers = await Promise.all(
       hosts.map(async (host) => {
         const service = host === h3 ? 'web.shop' : `${host.name}.shop`
-        const { addresses } = await startServiceContainer(host, {
+        const { addresses, namespace } = await startServiceContainer(host, {
           name: host.name,
           service,
           labels,
         })
-        return { host, addresses: [...addresses, ...(await waitForBackends(hosts, service, 1))] }
+        const ofService = await waitForBackends(hosts, service, 1)
+        return { host, namespace, addresses: [...addresses, ...ofService] }
       }),
     )
     await connectVpn(h1, laptop)
@@ -130,16 +131,22 @@ test('allowFrom says who else may call', (t) =>
     ])
     const addressesOn = (...some: readonly LabHost[]) =>
       servers.flatMap(({ host, addresses }) => (some.includes(host) ? addresses : []))
-    const assertShutOut = async (
+    const assertCannotCall = (
       client: PeerForServiceTests,
       addresses: readonly string[],
       port = 80,
-    ) => {
-      const answers = await Promise.all(
-        addresses.map((to) => client.call(to, { ...briefly, port })),
-      )
-      assert.deepEqual(new Set(answers), new Set(['silent']))
-    }
+    ) =>
+      assertShutOut({
+        client,
+        requests: addresses.map((to) => ({ to, port })),
+        receivers: [...servers, laptop, h2].map(({ namespace }) => namespace),
+        // Every path leads through the first host, which may call all of these.
+        async follow() {
+          const entrances = client === ofLaptop ? ['10.99.0.1'] : ['10.1.0.71', 'fd00:1::71']
+          for (const to of entrances) assert.match(await client.call(to), /^h1</, to)
+          for (const to of addresses) assert.match(await ofH1.call(to), /^h\d</, to)
+        },
+      })
     const assertListedGetIn = async () => {
       for (const [client, own] of [
         [ofDesktop, ['10.1.0.74', 'fd00:1::74']],
@@ -155,14 +162,12 @@ test('allowFrom says who else may call', (t) =>
                 `${host.name}<${sources[to.includes(':') ? 1 : 0]}`,
                 to,
               )
-          await assertShutOut(client, reachable, 82)
+          await assertCannotCall(client, reachable, 82)
         }
       }
-      for (const {
-        addresses: [to = ''],
-      } of servers)
-        assert.notEqual(await ofH1.call(to, { port: 82 }), 'silent')
-      await assertShutOut(ofStranger, addressesOn(...hosts))
+      for (const { host, addresses } of servers)
+        assert.equal(await ofH1.respondingServers(addresses[0] ?? '', { port: 82 }), host.name)
+      await assertCannotCall(ofStranger, addressesOn(...hosts))
     }
 
     await t.test(
@@ -185,12 +190,11 @@ test('allowFrom says who else may call', (t) =>
     await t.test(
       'the host routes for nobody else, and not to the other hosts themselves',
       async () => {
-        await assertShutOut(ofStranger, ['10.99.0.2'])
+        await assertCannotCall(ofStranger, ['10.99.0.2'])
         const [ofH2 = ''] = (await fetchOwnSubnets(h2)).map(
           (text) => gatewayOf(parsePrefixOrThrow(text)).text,
         )
-        assert.match(await ofH1.call(ofH2), /^h2</)
-        await assertShutOut(ofLaptop, [ofH2])
+        await assertCannotCall(ofLaptop, [ofH2])
       },
     )
 
@@ -211,7 +215,7 @@ test('allowFrom says who else may call', (t) =>
     await t.test('a host with none admits nobody, also through another host', async () => {
       await restart((host) => `--allow-from ${host === h3 ? 'none' : listed}`)
       assert.match(await ofDesktop.call(addressesOn(h2)[0] ?? ''), /^h2</)
-      await assertShutOut(ofDesktop, addressesOn(h3))
+      await assertCannotCall(ofDesktop, addressesOn(h3))
     })
 
     await t.test('without the setting, a host without a firewall admits anybody', async () => {

@@ -41,6 +41,7 @@ import {
   waitForBackends,
 } from '../../services/containers.ts'
 import { PeerForServiceTests } from '../../services/peer.ts'
+import { assertShutOut } from '../../services/shut-out.ts'
 
 const commonOptions = `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --open-forward --allow-from 10.9.0.0/24,fd00:9::/64`
 const featuresThatNeedBridge = '--dns --dns-resolver none --isolate projects'
@@ -90,10 +91,13 @@ test('with the oldest nft', (t) =>
         assert.equal(await a.peer.respondingServers(to, many), 'a b')
         assert.equal(await own.respondingServers(to, many), 'a')
         assert.equal(await own.respondingServers(to, { ...many, port: 81 }), 'a b')
-        assert.equal(
-          await own.respondingServers(b.addresses[at] ?? '', { withinMs: 300 }),
-          'silent',
-        )
+        const ofB = b.addresses[at] ?? ''
+        await assertShutOut({
+          client: own,
+          requests: [{ to: ofB }],
+          receivers: [b.namespace],
+          follow: async () => assert.equal(await own.respondingServers(ofB, { port: 81 }), 'b'),
+        })
       }
       await own.stop()
     })

@@ -12,6 +12,7 @@ import {
   waitForBackends,
 } from '../../services/containers.ts'
 import { PeerForServiceTests } from '../../services/peer.ts'
+import { assertShutOut } from '../../services/shut-out.ts'
 
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
@@ -47,9 +48,15 @@ test('isolation judges the callers of a service as those of its container', () =
       const blog = await startServiceContainer(host, { name: 'blog', service: 'web.blog' })
       for (const [at, to] of addresses.entries()) {
         assert.equal(await web.peer.call(to, { bytes: 20_000 }), `db<${web.addresses[at]}`)
-        assert.equal(await blog.peer.call(to, { port: 81 }), `db<${blog.addresses[at]}`)
-        const dropped = [false, true].map((isUdp) => blog.peer.call(to, { isUdp, withinMs: 300 }))
-        assert.deepEqual(await Promise.all(dropped), ['silent', 'silent'])
+        const callOpenPort = async () =>
+          assert.equal(await blog.peer.call(to, { port: 81 }), `db<${blog.addresses[at]}`)
+        await callOpenPort()
+        await assertShutOut({
+          client: blog.peer,
+          requests: [{ to }, { to, isUdp: true }],
+          receivers: [db.namespace],
+          follow: callOpenPort,
+        })
       }
       if (host !== relay) continue
       const { stdout } = await host.cli(
