@@ -1,8 +1,5 @@
 /** Runs a benchmark with an earlier version and with this one in turns, and sets their figures side by side. */
 
-import { mkdtempDisposable } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { buildEarlierVersion } from '../simulations/chaos/earlier-version.ts'
 import { median } from '../simulations/statistics.ts'
 import { compare, type Figure, type Report } from './benchmark.ts'
@@ -14,14 +11,9 @@ export interface Earlier {
 }
 
 /** Undefined if this clone lacks the commit. */
-export async function earlierVersion(
-  commit: string,
-): Promise<(Earlier & AsyncDisposable) | undefined> {
-  await using failed = new AsyncDisposableStack()
-  const { path } = failed.use(await mkdtempDisposable(join(tmpdir(), 'starling-earlier-')))
-  const built = await buildEarlierVersion(join(path, 'sources'), commit)
-  if (built === undefined) return undefined
-  return Object.assign(failed.move(), { commit, program: built })
+export async function earlierVersion(commit: string): Promise<Earlier | undefined> {
+  const built = await buildEarlierVersion(commit)
+  return built === undefined ? undefined : { commit, program: built }
 }
 
 /** Each figure is the median of the turns. Goals and percentiles of single turns are left out. */

@@ -57,8 +57,7 @@ async function main(): Promise<number> {
     return 1
   }
   const facts = machine()
-  await using earlier =
-    values.against === undefined ? undefined : await earlierVersion(values.against)
+  const earlier = values.against === undefined ? undefined : await earlierVersion(values.against)
   if (values.against !== undefined && !earlier) {
     console.error(
       `--against ${values.against}: this clone has no such commit; try git fetch --unshallow`,

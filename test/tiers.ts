@@ -35,7 +35,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
       'test/bench.test.ts',
       'test/features/deletion.test.ts',
       'test/deploy/{debian,tarball}.test.ts',
-      'test/simulations/chaos/programs.test.ts',
+      'test/simulations/chaos/{earlier-version,programs}.test.ts',
     ],
   ],
   [

@@ -42,7 +42,7 @@ type Builder = 'default' | 'buildkit'
 
 /**
  * Builds starling's image as `tag`. The base image is assembled from this machine's programs. `sources` is the
- * checkout to build, by default this repository. npm packages always come from this repository.
+ * checkout to build, by default this repository. Its node_modules must be installed.
  */
 export async function buildImage(
   docker: DockerCli,
@@ -119,19 +119,19 @@ async function importRoot(docker: DockerCli, tag: string, root: string): Promise
 
 /**
  * Fills the Docker build context with the sources, and with what `npm ci` and `npm run build` would create.
- * Dependencies are copied from this repository's node_modules.
+ * Dependencies are copied from the checkout's node_modules.
  */
-export async function prepareBuildContext(context: string, checkout: string): Promise<void> {
+async function prepareBuildContext(context: string, checkout: string): Promise<void> {
   for (const file of imageSourcePaths)
     await cp(join(checkout, file), join(context, file), { recursive: true })
-  // Run the build in the `context` directory rather than in the repository, whose dist/ other tests may be using.
-  await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))
+  // Run the build in the `context` directory rather than in the checkout, whose dist/ other tests may be using.
+  await symlink(join(checkout, 'node_modules'), join(context, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: context })
   await rm(join(context, 'node_modules'))
   const manifest = await shippedManifest(checkout)
   await writeFile(join(context, 'package.json'), printedManifest(manifest))
-  for (const folder of foldersNeeded(await lockOf(repository), Object.keys(manifest.dependencies)))
-    await cp(join(repository, folder), join(context, folder), { recursive: true })
+  for (const folder of foldersNeeded(await lockOf(checkout), Object.keys(manifest.dependencies)))
+    await cp(join(checkout, folder), join(context, folder), { recursive: true })
 }
 
 /** Creates /bin, /sbin, /lib and /lib64 under `root` as symlinks into /usr, as Debian does. */

@@ -21,7 +21,7 @@ import { buildImage, imageSourcePaths } from './image.ts'
 const repository = new URL('../..', import.meta.url).pathname
 const cacheDirectory = join(repository, 'node_modules/.cache/starling-images')
 /** How many images to cache, for the current version and earlier releases. */
-const cachedImagesMax = 3
+const cachedImagesMax = 4
 
 /** Like `buildImage`, but uses a cached image of the same sources if there is one. */
 export async function buildOrReuseImage(
@@ -50,12 +50,11 @@ export async function buildOrReuseImage(
 
 /**
  * Returns the cache key for an image built from the directory `sources`. The key is a hash of those source files, the
- * Node version, and this repository's package-lock.json and image.ts.
+ * Node version, and this repository's image.ts.
  */
 export function imageCacheKey(sources: string): string {
   const hash = createHash('sha256').update(process.version)
-  for (const file of ['package-lock.json', 'simulations/chaos/image.ts'])
-    hash.update(readFileSync(join(repository, file)))
+  hash.update(readFileSync(join(repository, 'simulations/chaos/image.ts')))
   const patterns = imageSourcePaths.flatMap((name) => [name, `${name}/**/{,.}*`])
   for (const file of globSync(patterns, { cwd: sources }).sort()) {
     const path = join(sources, file)

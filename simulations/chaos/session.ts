@@ -7,7 +7,7 @@ import { cleanUpIsolatedDockerd, Dockerd } from '../lab/dockerd.ts'
 import type { LabConsole } from '../lab/lab-console.ts'
 import { removeNamespaces, unmountAllBelow } from '../lab/leftovers.ts'
 import { ChaosCluster } from './chaos-cluster.ts'
-import { buildLatestReleaseImage } from './earlier-version.ts'
+import { checkOutEarlierVersion, latestReleaseCommit } from './earlier-version.ts'
 import type { ChaosLogLine } from './evaluation/log-line.ts'
 import { startCollectingAgentEvents } from './events.ts'
 import { buildImage, createImageFromPrograms } from './image.ts'
@@ -36,7 +36,7 @@ export class ChaosSession {
   readonly #daemon: Dockerd
   readonly #screen: LabConsole
   readonly #initialSnapshot: MachineSnapshot
-  #earlierImage: Promise<boolean> | undefined
+  #earlierImage: Promise<void> | undefined
 
   private constructor(daemon: Dockerd, screen: LabConsole, initialSnapshot: MachineSnapshot) {
     this.#daemon = daemon
@@ -145,9 +145,12 @@ export class ChaosSession {
    * git clone lacks the release's commit.
    */
   async #latestReleaseImage(): Promise<string | undefined> {
-    this.#earlierImage ??= buildLatestReleaseImage(this.#daemon.docker, images.earlier)
-    const made = await this.#earlierImage
-    if (made) return images.earlier
+    const sources = await checkOutEarlierVersion(latestReleaseCommit)
+    if (sources) {
+      this.#earlierImage ??= buildOrReuseImage(this.#daemon.docker, images.earlier, sources)
+      await this.#earlierImage
+      return images.earlier
+    }
     const reason = 'earlier version: its commit is not in this clone'
     if (process.env.CI === 'true') throw new Error(`no ${reason}: git fetch --unshallow`)
     this.#screen.event('no', reason)

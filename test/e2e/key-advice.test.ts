@@ -4,10 +4,7 @@ import assert from 'node:assert/strict'
 import { appendFile, copyFile, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import {
-  buildEarlierVersion,
-  latestReleaseCommit,
-} from '../../simulations/chaos/earlier-version.ts'
+import { buildEarlierVersion, commitOfVersion030 } from '../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { backUp, keyFileOf, rotateKey, settingsFileOf, writeSettings } from './backups.ts'
@@ -123,9 +120,9 @@ test('an invitation does not undo a lock-out', () =>
     await until('the host is back', async () => !(await a.cli('key')).stdout.includes(`${c.name} `))
   }))
 
-test('the advice removes a locked-out host that the latest release has restored', (t) =>
+test('the advice removes a locked-out host that 0.3.0 has restored', (t) =>
   withLab('records-differ', async (lab) => {
-    const released = await buildEarlierVersion(join(lab.directory, 'released'), latestReleaseCommit)
+    const released = await buildEarlierVersion(commitOfVersion030)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     const [a, old, stolen] = hosts as [LabHost, LabHost, LabHost]

@@ -1,7 +1,6 @@
 /** Tests by packets whom `openForward` admits, beside the operator's firewall and beside Docker 29. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
@@ -178,10 +177,7 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
 
 test("an upgrade replaces the last release's rules without losing a packet", (t) =>
   withLab('admitted-upgrade', async (lab) => {
-    const released = await buildEarlierVersion(
-      join(lab.directory, 'released'),
-      lastReleaseWithoutForwardTable,
-    )
+    const released = await buildEarlierVersion(lastReleaseWithoutForwardTable)
     if (!released) return t.skip('the release is not in the history of this clone')
     const [near, far] = await startHostPair(lab, { lan: 1 })
     const { host } = near

@@ -1,11 +1,10 @@
 /** Defines the tests of a release: in one cluster with this version, and before it on the same state directory. */
 
 import assert from 'node:assert/strict'
-import { mkdtempDisposableSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import {
   buildEarlierVersion,
@@ -46,14 +45,10 @@ interface Release {
 
 /** Registers the tests that apply to each of `commits`. They run one after the other, in labs named `labName`. */
 export function testReleases(labName: string, commits: readonly ReleaseCommit[]): void {
-  const builds = mkdtempDisposableSync(join(tmpdir(), 'starling-builds-'))
-  after(() => builds.remove())
   for (const commit of commits) {
-    let build: Promise<string | undefined> | undefined
     const add = (title: string, run: (lab: Lab, release: Release) => Promise<void>): void =>
       void test(`${commit.slice(0, 7)}: ${title}`, async (t) => {
-        build ??= buildEarlierVersion(join(builds.path, commit), commit)
-        const released = await build
+        const released = await buildEarlierVersion(commit)
         if (!released) return t.skip('the released version is not in the history of this clone')
         await withLab(labName, (lab) => run(lab, { commit, released }))
       })

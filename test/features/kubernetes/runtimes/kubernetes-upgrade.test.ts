@@ -1,12 +1,11 @@
 /** Upgrades an installation of the last open manifest with the unedited new one. */
 
 import assert from 'node:assert/strict'
-import { mkdtemp, readFile, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import {
-  extractEarlierVersion,
+  checkOutEarlierVersion,
   lastReleaseWithoutEncryption,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { projectRoot } from '../../../project-root.ts'
@@ -30,10 +29,9 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     proxyMode: 'iptables',
     podSubnet: '10.244.0.0/16',
   })
-  const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
-  t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
-  if (!(await extractEarlierVersion(released, lastReleaseWithoutEncryption)))
-    return t.skip('the released version is not in the history of this clone')
+  t.after(() => cluster.down())
+  const released = await checkOutEarlierVersion(lastReleaseWithoutEncryption)
+  if (!released) return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: projectRoot, 'starling:released': released })
   // The released image brings no plugins.
   const plugins = 'cp /usr/lib/cni/{bridge,loopback,portmap,bandwidth} /opt/cni/bin'

@@ -1,7 +1,6 @@
 /** Fills a host's subnet with containers, while a released agent is the only link to another host, and then upgrades that. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
@@ -61,10 +60,7 @@ async function countsOn(host: LabHost): Promise<Record<'names' | 'members' | 'se
 
 test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
-    const released = await buildEarlierVersion(
-      join(lab.directory, 'released'),
-      lastReleaseWithOpenForwarding,
-    )
+    const released = await buildEarlierVersion(lastReleaseWithOpenForwarding)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const crowded = await lab.addHost()
     const link = await lab.addHost()

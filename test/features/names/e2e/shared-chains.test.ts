@@ -1,7 +1,6 @@
 /** Tests with real packets that the rules for DNS and the tunnel's guard hold while they move between their tables. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
@@ -102,10 +101,7 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
     )
 
     await t.test('both hold through a downgrade and an upgrade', async (t) => {
-      const earlier = await buildEarlierVersion(
-        join(lab.directory, 'earlier'),
-        lastReleaseWithoutForwardTable,
-      )
+      const earlier = await buildEarlierVersion(lastReleaseWithoutForwardTable)
       if (!earlier) return t.skip('the released version is not in the history of this clone')
       await host.stopAgent()
       await start(earlier)

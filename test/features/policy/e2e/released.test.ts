@@ -1,7 +1,6 @@
 /** Isolates projects in a cluster that still has a released agent. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
@@ -19,10 +18,7 @@ import { assertOpenPorts, CniRuntimeForPolicyTests } from './containers.ts'
 
 test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
-    const released = await buildEarlierVersion(
-      join(lab.directory, 'released'),
-      lastReleaseWithoutNetworkPolicy,
-    )
+    const released = await buildEarlierVersion(lastReleaseWithoutNetworkPolicy)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const first = await lab.addHost()

@@ -1,7 +1,6 @@
 /** Upgrades a cluster that isolates projects, host by host. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
@@ -29,10 +28,7 @@ async function segmentsOf(
 
 test('a rolling upgrade drops no admitted packet, and then tells projects apart', (t) =>
   withLab('policy-upgrade', async (lab) => {
-    const released = await buildEarlierVersion(
-      join(lab.directory, 'released'),
-      lastReleaseWithoutServices,
-    )
+    const released = await buildEarlierVersion(lastReleaseWithoutServices)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost()] as const
     const options = [

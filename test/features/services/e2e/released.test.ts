@@ -1,7 +1,6 @@
 /** Runs a service in a cluster that still has released agents. */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
@@ -12,10 +11,7 @@ import { assertProblemGetsReported, startServiceContainer, waitForBackends } fro
 
 test('a release without services is named, and takes no subnet of theirs', (t) =>
   withLab('old-services', async (lab) => {
-    const released = await buildEarlierVersion(
-      join(lab.directory, 'released'),
-      lastReleaseWithoutServices,
-    )
+    const released = await buildEarlierVersion(lastReleaseWithoutServices)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const first = await lab.addHost()
     const old = await lab.addHost()

@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict'
-import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -13,6 +13,7 @@ import type { ChaosCluster } from '../../../../simulations/chaos/chaos-cluster.t
 import { evaluateRun } from '../../../../simulations/chaos/evaluation/evaluate.ts'
 import type { ChaosLogLine } from '../../../../simulations/chaos/evaluation/log-line.ts'
 import type { CheckerName } from '../../../../simulations/chaos/evaluation/violation.ts'
+import { imageSourcePaths } from '../../../../simulations/chaos/image.ts'
 import { type FaultName, faultDefinitionOf } from '../../../../simulations/chaos/plan/catalogue.ts'
 import type { ChaosSchedule } from '../../../../simulations/chaos/plan/schedule.ts'
 import { ChaosSession } from '../../../../simulations/chaos/session.ts'
@@ -159,11 +160,9 @@ async function runMutationCase({
 async function buildMutatedImage(changes: readonly SourceEdit[]): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-broken-'))
   try {
-    for (const name of [
-      ...['Dockerfile', 'package.json', 'package-lock.json', 'LICENSE', 'build.ts', 'native'],
-      ...['packaging', 'tsconfig.json', 'src', 'deploy'],
-    ])
+    for (const name of imageSourcePaths)
       await cp(join(repository, name), join(directory, name), { recursive: true })
+    await symlink(join(repository, 'node_modules'), join(directory, 'node_modules'))
     for (const { file, from, to } of changes) {
       const source = await readFile(join(directory, file), 'utf8')
       if (source.split(from).length !== 2)
