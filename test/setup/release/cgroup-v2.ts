@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -36,7 +36,12 @@ test('Docker runs a container with the limits that chaos sets, and leaves no cgr
     const flags = ['--detach', '--name=limited', '--network=none', '--cpus=0.05']
     await docker.run('run', ...flags, 'busybox', ...fill('16M'))
     const pid = Number(await docker.inspect('limited', '{{.State.Pid}}'))
-    await until('it is throttled', async () => (await readThrottleCount(pid)) > 3)
+    await until('it is throttled', async () => (await readThrottleCount(pid)) > 0)
+    // Its memory grows until it has filled its buffer, and only then does it write that much.
+    await until('it has written a block', async () => {
+      const written = /^wchar: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1]
+      return Number(written) >= 16 << 20
+    })
     const memory = await memoryCgroupOf(pid)
     await memory.limitToCurrentUse(async (bytes) => {
       await docker.run('update', `--memory=${bytes}`, `--memory-swap=${bytes}`, 'limited')
