@@ -1,22 +1,24 @@
 /**
  * Implements `npm test`. It runs the quick tests, unless `--long`, `--system`, `--runtimes` or `--release` selects
- * another tier, or `--fixed` and `--slice` select parts of the real-host tests. Other options are passed to Node.
+ * another tier, `--fixed` and `--slice` select parts of the real-host tests, or `--changed` selects what a change can
+ * affect. Other options are passed to Node.
  */
 
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
-import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
 import { chownBuildOutputOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { interruptSignal, runMainWithCleanup } from '../simulations/lab/run-with-cleanup.ts'
 import { startCollectingLogCodes } from '../simulations/lab/seen-codes.ts'
-import { inStartOrder, readDurations, recordDurations } from './durations.ts'
+import { inRounds, inStartOrder, readDurations, recordDurations } from './durations.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './parallel-jobs.ts'
 import { checkAllProblemsWereCaused } from './problem-coverage.ts'
 import { projectRoot } from './project-root.ts'
+import { missingRequirements, needsRelease } from './requirements.ts'
 import { parseTestSelection, type TestSelection } from './selection.ts'
-import { concurrencyLimitOf, selectTests, type TestTier, tierOf } from './tiers.ts'
+import { concurrencyLimitOf, needsRoot, selectTests, type TestTier, tierOf } from './tiers.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {
@@ -26,7 +28,6 @@ const fileTimeoutsMs: Readonly<Record<TestTier, number>> = {
   runtimes: 15 * 60_000,
   release: 30 * 60_000,
 }
-const isRoot = process.getuid?.() === 0
 
 await runMainWithCleanup(() => main(process.argv.slice(2)))
 
@@ -37,16 +38,13 @@ async function main(args: string[]): Promise<number> {
     console.error(`cannot test: ${selection}`)
     return 1
   }
-  const { files, summary, nodeFlags } = selection
-  if (selection.isListOnly) {
-    console.log([...files.toSorted(), ...summary].join('\n'))
-    return 0
-  }
+  const { files, preview, summary, nodeFlags } = selection
+  if (preview || selection.isListOnly)
+    console.log([...(preview ?? files.toSorted()), ...summary].join('\n'))
+  if (selection.isListOnly || files.length === 0) return 0
   const tiers = new Set(files.map(tierOf))
   const blockers = [
-    ...([...tiers].some((each) => each !== 'quick' && each !== 'long')
-      ? missingRequirements()
-      : []),
+    ...(files.some(needsRoot) ? missingRequirements() : []),
     ...(tiers.has('runtimes') || tiers.has('release')
       ? [(await installRuntimes()) ?? []].flat()
       : []),
@@ -58,6 +56,9 @@ async function main(args: string[]): Promise<number> {
   // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
+  // A release that lies there already may be older than the change.
+  if (preview && files.some(needsRelease))
+    execFileSync(process.execPath, ['packaging/release.ts'], { stdio: 'inherit' })
   const seenCodesFile = startCollectingLogCodes()
   const results = await runAll(selection)
   printSummary(results)
@@ -73,15 +74,6 @@ async function main(args: string[]): Promise<number> {
   const hasUncausedProblem = hasWholeSystemTier && !checkAllProblemsWereCaused([seenCodesFile])
   for (const line of summary) console.log(line)
   return hasUncausedProblem || results.some(({ failure }) => failure) ? 1 : 0
-}
-
-function missingRequirements(): string[] {
-  return [
-    ...(isRoot
-      ? []
-      : ['not root, and the tests make network namespaces: sudo npm run test:system']),
-    ...lacking().map((lack) => `missing ${textOf(lack)}: npm run setup`),
-  ]
 }
 
 async function build(): Promise<void> {
@@ -103,12 +95,13 @@ async function runAll({ files, nodeFlags }: TestSelection): Promise<TestFileResu
     )
     if (files.length === 1 && !result.failure) console.log(result.report)
   }
-  await runJobsInParallel(
-    inStartOrder(files, readDurations()).map((file) => ({
-      run: () => runOne(file),
-      concurrencyLimit: concurrencyLimitOf(file),
-    })),
-  )
+  for (const round of inRounds(files))
+    await runJobsInParallel(
+      inStartOrder(round, readDurations()).map((file) => ({
+        run: () => runOne(file),
+        concurrencyLimit: concurrencyLimitOf(file),
+      })),
+    )
   return results
 }
 

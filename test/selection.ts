@@ -1,14 +1,24 @@
 /** Turns the arguments of `npm test` into the files to run. */
 
-import { spawnSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
+import { git } from './changes/difference.ts'
+import { selectChanged } from './changes/selection.ts'
 import { readDurations } from './durations.ts'
 import { projectRoot } from './project-root.ts'
-import { divideTests, sliceNumbers, sliceOfCommit } from './slices.ts'
-import { listTestFiles, selectTests, systemTestGroupOf, type TestTier, tierOf } from './tiers.ts'
+import { divideTests, sliceNumbers, sliceOfHash } from './slices.ts'
+import {
+  countOf,
+  listTestFiles,
+  selectTests,
+  systemTestGroupOf,
+  type TestTier,
+  tierOf,
+} from './tiers.ts'
 
 export interface TestSelection {
   readonly files: readonly string[]
+  /** Lines for the start of the run. Only `--changed` has them. */
+  readonly preview?: readonly string[]
   /** Lines for the end of the run: which parts it had, and which commands run the rest. */
   readonly summary: readonly string[]
   /** With `--list`, the files are printed and not run. */
@@ -17,10 +27,10 @@ export interface TestSelection {
   readonly nodeFlags: readonly string[]
 }
 
-type Files = Pick<TestSelection, 'files' | 'summary'>
+type Files = Pick<TestSelection, 'files' | 'preview' | 'summary'>
 
 const tierFlags = ['long', 'system', 'runtimes', 'release'] as const
-const ownFlags: readonly string[] = [...tierFlags, 'fixed', 'slice', 'list']
+const ownFlags: readonly string[] = [...tierFlags, 'changed', 'fixed', 'slice', 'list']
 
 /** Returns a line that says what is wrong if the arguments select nothing. */
 export function parseTestSelection(args: string[]): TestSelection | string {
@@ -34,9 +44,15 @@ export function parseTestSelection(args: string[]): TestSelection | string {
   const isDivided = 'fixed' in values || 'slice' in values
   if (isDivided && (tier || positionals.length > 0))
     return '--fixed and --slice choose their own files: leave out paths and tiers'
-  const selected = isDivided
-    ? selectParts({ hasFixedSet: 'fixed' in values, slice: values.slice })
-    : selectPaths(positionals.length > 0 ? positionals : ['test'], tier ?? 'quick')
+  const bases = [...(typeof values.changed === 'string' ? [values.changed] : []), ...positionals]
+  if ('changed' in values && (isDivided || tier || bases.length > 1))
+    return '--changed chooses its own files: give it at most one commit, and no tier or slice'
+  const select = (): Files | string => {
+    if ('changed' in values) return selectChanged(bases[0])
+    if (isDivided) return selectParts({ hasFixedSet: 'fixed' in values, slice: values.slice })
+    return selectPaths(positionals.length > 0 ? positionals : ['test'], tier ?? 'quick')
+  }
+  const selected = select()
   if (typeof selected === 'string') return selected
   const nodeFlags = tokens.flatMap((token) =>
     token.kind === 'option' && !ownFlags.includes(token.name) ? (args[token.index] ?? []) : [],
@@ -89,17 +105,10 @@ function parseSlice(value: string | boolean): readonly number[] | string {
   const choices = `choose ${sliceNumbers.join(', ')} or all`
   if (value === 'all') return sliceNumbers
   if (value === 'commit') {
-    // Set `safe.directory`, because git otherwise refuses to read a clone that belongs to another user.
-    const words = ['-c', 'safe.directory=*', 'rev-parse', 'HEAD']
-    const { status, stdout } = spawnSync('git', words, { cwd: projectRoot, encoding: 'utf8' })
-    return status === 0
-      ? [sliceOfCommit(stdout)]
-      : `git knows no commit to pick a slice: ${choices}`
+    const hash = git(projectRoot, 'rev-parse', 'HEAD')
+    return hash ? [sliceOfHash(hash)] : `git knows no commit to pick a slice: ${choices}`
   }
   const number = sliceNumbers.find((each) => `${each}` === value)
   if (number) return [number]
   return `${value === true ? '--slice needs a value' : `there is no slice '${value}'`}: ${choices}`
 }
-
-const countOf = ({ length }: readonly string[]): string =>
-  length === 1 ? '1 file' : `${length} files`

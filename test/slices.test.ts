@@ -5,16 +5,18 @@ import { globSync, readFileSync } from 'node:fs'
 import { join, matchesGlob } from 'node:path'
 import { describe, it } from 'node:test'
 import { parse } from 'yaml'
-import { inStartOrder, readDurations } from './durations.ts'
+import { estimateSeconds, inStartOrder, readDurations } from './durations.ts'
 import { projectRoot } from './project-root.ts'
 import { parseTestSelection, type TestSelection } from './selection.ts'
-import { divideTests, mainCaseGlobs, sliceNumbers, sliceOfCommit } from './slices.ts'
+import { divideTests, mainCaseGlobs, sliceByLongFile, sliceNumbers, sliceOfHash } from './slices.ts'
 import { listTestFiles } from './tiers.ts'
 
 const all = listTestFiles(join(projectRoot, 'test'))
 const read = (file: string): string => readFileSync(join(projectRoot, file), 'utf8')
 const e2e = (name: string): string => `test/e2e/${name}.test.ts`
 const solitary = 'test/simulations/chaos/e2e/new.test.ts'
+/** With its other steps, the gate then stays under 30 minutes on a machine that takes half as long again. */
+const realHostMinutesMax = 12.5
 
 function select(args: string): TestSelection {
   const selection = parseTestSelection(args.split(' '))
@@ -30,6 +32,15 @@ describe('the fixed set', () => {
         files.some((file) => matchesGlob(file, glob)),
         part,
       )
+  })
+
+  it('has every file that takes at most 10 s', () => {
+    const durations = new Map([
+      [e2e('short'), 10],
+      [e2e('longer'), 11],
+    ])
+    const files = [...durations.keys(), e2e('untimed')]
+    assert.deepEqual(divideTests(files, durations).fixed, [e2e('short')])
   })
 
   it('has a main case of each feature', () => {
@@ -57,20 +68,37 @@ describe('the slices', () => {
     assert.deepEqual(sliced.filter((file) => added.includes(file)).sort(), added)
   })
 
-  it('are equal in time, with a file that runs alone counting for three', () => {
-    const longest = [...'tuvwxyz'].map(e2e)
-    const durations = new Map([
-      [solitary, 100],
-      [e2e('a'), 300],
-      [e2e('b'), 200],
-      [e2e('c'), 60],
-      [e2e('d'), 40],
-      ...longest.map((file) => [file, 400] as const),
-    ])
-    assert.deepEqual(
-      [...divideTests([...durations.keys()], durations).slices.values()],
-      [...longest.map((file) => [file]), [e2e('a')], [solitary], [e2e('b'), e2e('c'), e2e('d')]],
+  it('move no file if another is added, or is timed', () => {
+    const durations = readDurations()
+    const { fixed, slices } = divideTests(all, durations)
+    for (const seconds of [1, 30, 900]) {
+      const added = divideTests([...all, e2e('new')], new Map(durations).set(e2e('new'), seconds))
+      assert.deepEqual(
+        [added.fixed, ...added.slices.values()].map((files) =>
+          files.filter((file) => file !== e2e('new')),
+        ),
+        [fixed, ...slices.values()],
+      )
+    }
+  })
+
+  it('each fit into the gate, together with the fixed set', () => {
+    const durations = readDurations()
+    const { fixed, slices } = divideTests(all, durations)
+    const minutes = [...slices].map(
+      ([number, files]) => [number, estimateSeconds([...fixed, ...files], durations) / 60] as const,
     )
+    assert.deepEqual(
+      minutes.filter(([, each]) => each > realHostMinutesMax),
+      [],
+      `move a long file in test/slices.ts: ${minutes.map(([n, each]) => `${n}: ${each.toFixed(1)}`)}`,
+    )
+  })
+
+  it('have all the long files that are listed for them', () => {
+    const { slices } = divideTests(all, readDurations())
+    for (const [file, number] of sliceByLongFile)
+      assert.ok(slices.get(number)?.includes(file), file)
   })
 
   it('are each chosen by some commit', () => {
@@ -86,7 +114,7 @@ describe('the slices', () => {
       '00000080',
       '00000090',
     ]
-    assert.deepEqual(hashes.map(sliceOfCommit), sliceNumbers)
+    assert.deepEqual(hashes.map(sliceOfHash), sliceNumbers)
   })
 })
 
@@ -115,6 +143,13 @@ describe('a run', () => {
     ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 or all'],
     ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],
+    ...['--changed a b', '--changed --long', '--changed --fixed'].map(
+      (each) =>
+        [
+          each,
+          '--changed chooses its own files: give it at most one commit, and no tier or slice',
+        ] as const,
+    ),
     ['test/nowhere', 'no tests in test/nowhere'],
   ] as const) {
     it(`refuses ${args}`, () => assert.equal(parseTestSelection(args.split(' ')), message))

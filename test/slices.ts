@@ -1,13 +1,14 @@
 /** Divides the real-host tests into a fixed set, which `.ci/run` always runs, and slices, of which it runs one. */
 
+import { createHash } from 'node:crypto'
 import { matchesGlob } from 'node:path'
 import { type Durations, secondsOf } from './durations.ts'
-import { concurrencyLimitOf, needsRealHost } from './tiers.ts'
+import { tierOf } from './tiers.ts'
 
 export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
 
 /**
- * The fixed set: the files with the main case of each part of the product. A file here costs every run its whole
+ * The files of the fixed set with the main case of each part of the product. A file here costs every run its whole
  * duration, ten times as much as in a slice, so name the shortest one that shows the part working.
  */
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
@@ -19,6 +20,8 @@ export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['encryption', 'test/features/policy+services/e2e/isolation.test.ts'],
   ['upgrade', 'test/e2e/released.test.ts'],
   ['chaos', 'test/simulations/chaos/e2e/encryption.test.ts'],
+  ['package', 'test/packaging/deb.test.ts'],
+  ['setup', 'test/setup/setup.test.ts'],
   // The runtimes.
   ['docker', 'test/runtimes/up.test.ts'],
   ['podman', 'test/runtimes/up.test.ts'],
@@ -38,31 +41,67 @@ export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['stellar', 'test/features/stellar/e2e/stellar.test.ts'],
 ])
 
+/** A file that takes at most this long is in the fixed set too. */
+const shortSecondsMax = 10
+
+/**
+ * The slices of the long files, chosen so that all slices take about equally long. Any other file gets its slice from
+ * its name, so adding a file moves no other.
+ */
+export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
+  ['test/e2e/missing-modules.test.ts', 1],
+  ['test/features/cni+policy+services/runtimes/projects.test.ts', 1],
+  ['test/features/fast-path+policy+services/e2e/security.test.ts', 1],
+  ['test/features/docker/e2e/docker.test.ts', 2],
+  ['test/features/kubernetes/runtimes/kubernetes-upgrade.test.ts', 2],
+  ['test/features/services/e2e/lan.test.ts', 2],
+  ['test/e2e/attacks-by-record.test.ts', 3],
+  ['test/e2e/forward-dropped.test.ts', 3],
+  ['test/features/image/runtimes/other-tools.test.ts', 3],
+  ['test/features/fast-path+policy+services/e2e/pods.test.ts', 4],
+  ['test/features/kubernetes/runtimes/kubernetes-nodes.test.ts', 4],
+  ['test/runtimes/set-and-key-rotation.test.ts', 4],
+  ['test/e2e/intermediate-releases.test.ts', 5],
+  ['test/runtimes/firewalls.test.ts', 5],
+  ['test/e2e/key-advice.test.ts', 6],
+  ['test/features/image/runtimes/host.test.ts', 6],
+  ['test/e2e/encryption.test.ts', 7],
+  ['test/e2e/underlays.test.ts', 7],
+  ['test/features/compose/runtimes/drawn.test.ts', 7],
+  ['test/e2e/tunnel.test.ts', 8],
+  ['test/features/image/runtimes/cluster.test.ts', 8],
+  ['test/runtimes/existing-workloads.test.ts', 8],
+  ['test/deploy/debian.test.ts', 9],
+  ['test/native/sanitizers.test.ts', 9],
+  ['test/runtimes/forward-policy.test.ts', 10],
+  ['test/simulations/chaos/e2e/all-faults.test.ts', 10],
+])
+
 export interface Division {
   readonly fixed: readonly string[]
   /** The files of each slice, by its number. */
   readonly slices: ReadonlyMap<number, readonly string[]>
 }
 
-/** Puts each real-host test of `files` into the fixed set or one slice. The slices take about equally long. */
+/** Puts each file of the system and runtimes tiers into the fixed set or one slice. */
 export function divideTests(files: readonly string[], durations: Durations): Division {
   const isFixed = (file: string): boolean =>
+    secondsOf(file, durations) <= shortSecondsMax ||
     mainCaseGlobs.values().some((glob) => matchesGlob(file, glob))
-  // A file takes its share of the machine, which is larger if fewer others may run beside it.
-  const costOf = (file: string): number => secondsOf(file, durations) / concurrencyLimitOf(file)
-  const tests = files.filter(needsRealHost).sort()
-  const slices = sliceNumbers.map((number) => ({ number, files: [] as string[], cost: 0 }))
-  for (const file of tests.filter((each) => !isFixed(each)).sort((a, b) => costOf(b) - costOf(a))) {
-    const shortest = slices.reduce((a, b) => (b.cost < a.cost ? b : a))
-    shortest.files.push(file)
-    shortest.cost += costOf(file)
-  }
+  const tests = files.filter((file) => ['system', 'runtimes'].includes(tierOf(file))).sort()
+  const sliced = Map.groupBy(
+    tests.filter((file) => !isFixed(file)),
+    sliceOfFile,
+  )
   return {
     fixed: tests.filter(isFixed),
-    slices: new Map(slices.map((slice) => [slice.number, slice.files])),
+    slices: new Map(sliceNumbers.map((number) => [number, sliced.get(number) ?? []])),
   }
 }
 
-/** Chooses by the commit's hash, so that a repeated run, also in a shallow clone, has the same slice. */
-export const sliceOfCommit = (hash: string): number =>
+const sliceOfFile = (file: string): number =>
+  sliceByLongFile.get(file) ?? sliceOfHash(createHash('sha256').update(file).digest('hex'))
+
+/** The gate chooses by the commit's hash, so that a repeated run, also in a shallow clone, has the same slice. */
+export const sliceOfHash = (hash: string): number =>
   1 + (Number.parseInt(hash.slice(0, 7), 16) % sliceNumbers.length)

@@ -14,6 +14,7 @@ import {
   selectTests,
   solitaryTestGlobs,
   systemTestGlobsByGroup,
+  tierNames,
   tierOf,
 } from './tiers.ts'
 
@@ -22,8 +23,10 @@ const read = (file: string): string => readFileSync(join(projectRoot, file), 'ut
 
 describe('the tiers', () => {
   it('together hold each file once', () => {
-    const tiers = ['quick', 'long', 'system', 'runtimes', 'release'] as const
-    assert.deepEqual(tiers.flatMap((tier) => selectTests(tests, tier)).sort(), listTestFiles(tests))
+    assert.deepEqual(
+      tierNames.flatMap((tier) => selectTests(tests, tier)).sort(),
+      listTestFiles(tests),
+    )
   })
 
   it('take in new files', () => {

@@ -5,7 +5,9 @@ import { join, matchesGlob, relative } from 'node:path'
 import { concurrencyMax } from './parallel-jobs.ts'
 import { projectRoot } from './project-root.ts'
 
-export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
+export const tierNames = ['quick', 'long', 'system', 'runtimes', 'release'] as const
+
+export type TestTier = (typeof tierNames)[number]
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
 export const longTierTestGlobs: readonly string[] = [
@@ -59,6 +61,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
       'test/native/*.test.ts',
       'test/features/podman/{netavark,network}.test.ts',
       'test/cli/docs.test.ts',
+      'test/changes/*.test.ts',
       'test/packaging/{deb,git}.test.ts',
     ],
   ],
@@ -94,11 +97,19 @@ export function concurrencyLimitOf(file: string): number {
   return isIn(cpuIntensiveTestGlobs) ? 2 : concurrencyMax
 }
 
-/** True for the files of the system and runtimes tiers. */
-export const needsRealHost = (file: string): boolean =>
-  ['system', 'runtimes'].includes(tierOf(file))
+/** True for the real-host tests, which are those of the system, runtimes and release tiers. */
+export const needsRoot = (file: string): boolean => !['quick', 'long'].includes(tierOf(file))
+
+/** Remembered, because matching globs is slow. */
+const tierByFile = new Map<string, TestTier>()
 
 export function tierOf(file: string): TestTier {
+  const tier = tierByFile.get(file) ?? findTier(file)
+  tierByFile.set(file, tier)
+  return tier
+}
+
+function findTier(file: string): TestTier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.includes('/release/')) return 'release'
   if (longTierTestGlobs.some((glob) => matchesGlob(file, glob))) return 'long'
@@ -130,3 +141,6 @@ export function selectTests(path: string, tier: TestTier): string[] {
   const inTier = all.filter((file) => tierOf(file) === tier)
   return inTier.length > 0 ? inTier : all
 }
+
+export const countOf = ({ length }: readonly unknown[]): string =>
+  length === 1 ? '1 file' : `${length} files`
