@@ -15,7 +15,7 @@ const all = listTestFiles(join(projectRoot, 'test'))
 const read = (file: string): string => readFileSync(join(projectRoot, file), 'utf8')
 const e2e = (name: string): string => `test/e2e/${name}.test.ts`
 const solitary = 'test/simulations/chaos/e2e/new.test.ts'
-/** With its other steps, the gate then stays under 30 minutes on a machine that takes half as long again. */
+/** With its other steps, the gate then takes about 20 of its 30 minutes. The rest is for slower machines. */
 const realHostMinutesMax = 12.5
 
 function select(args: string): TestSelection {

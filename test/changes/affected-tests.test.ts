@@ -68,6 +68,7 @@ describe('a change', () => {
     ['the firewall', inSources('adapters/firewall/survey'), '**/allow-from', 'e2e/nat'],
     ["a test's helper", 'test/e2e/backups.ts', 'e2e/restore', 'e2e/nat'],
     ['a header of the lab', 'simulations/lab/echo.h', 'e2e/tunnel', 'core/ip/prefix'],
+    ["README's commands", 'README.md', 'runtimes/up', 'deploy/tarball'],
     ["a guide's commands", 'docs/guides/outside-access.md', '**/allow-from', 'e2e/nat'],
     [
       "a real-host test's own import",

@@ -47,8 +47,8 @@ export class Dependencies {
         .filter((literal) => /[./]/.test(literal) && !literal.startsWith('/'))
         .flatMap((literal) => [join(dirname(file), literal), join(literal)])
         .filter((named) => !named.startsWith('..'))
-        // The sources name pages only in their messages.
-        .filter((named) => !file.startsWith('src/') || named.startsWith('src/'))
+        // The sources name pages only in their messages, and packages only copy them.
+        .filter((named) => !named.endsWith('.md') || file.startsWith('test/'))
     )
   }
 }
