@@ -133,7 +133,12 @@ const projectImportRules: readonly ImportRule[] = [
     ],
   })),
   {
-    from: '^src/adapters/(?!doctor/)([^/]+)/',
+    // nft cannot tell the size of a set without listing it.
+    from: '^src/adapters/firewall/',
+    to: ['^src/(core|wire|ports|adapters/firewall)/', '^src/adapters/netlink/set-elements[.]ts$'],
+  },
+  {
+    from: '^src/adapters/(?!doctor/|firewall/)([^/]+)/',
     to: ['^src/(core|wire|ports)/', '^src/adapters/$1/'],
   },
   {
@@ -142,7 +147,7 @@ const projectImportRules: readonly ImportRule[] = [
       '^src/core/',
       '^src/(wire/files/|ports/(errors|host-path)[.]ts$)',
       '^src/adapters/(doctor/|host/missing-privileges[.]ts$)',
-      '^src/adapters/firewall/(config-files|iptables-variants|forwarded-packet|nft-chains|program|forward-policy/forward-policy-installer|evaluate-chains)[.]ts$',
+      '^src/adapters/firewall/(config-files|iptables-variants|forwarded-packet|nft-chains|nft-listing|program|forward-policy/forwarding-change|evaluate-chains)[.]ts$',
     ],
   },
   { from: '^src/api/', to: ['^src/(core|ports|wire|messages|api)/'] },
@@ -150,12 +155,12 @@ const projectImportRules: readonly ImportRule[] = [
     from: '^src/cli/',
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
-      '^src/core/(records/(digest|record)|admission/(credential|trust-store)|kernel/(firewall-needs|resources|tables/table)|host/forward-policy|vocabulary/note)[.]ts$',
+      '^src/core/(records/(digest|record)|admission/(credential|trust-store)|kernel/(firewall-needs|resources|tables/table)|host/forward-rules|vocabulary/note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
       '^src/adapters/host/(mtu|probe|atomic-file)[.]ts$',
-      '^src/adapters/firewall/(frontends/[\\w-]+|iptables-variants|iptables-chains|nft|own-tables|program|leftovers|refusals|survey|forward-policy/forward-policy-installer|evaluate-chains)[.]ts$',
+      '^src/adapters/firewall/(frontends/[\\w-]+|iptables-variants|iptables-chains|nft|own-tables|program|leftovers|refusals|survey|firewall|forward-policy/forwarding-change|evaluate-chains)[.]ts$',
       '^src/adapters/store/(identity|state-files|store)[.]ts$',
     ],
   },
@@ -179,7 +184,8 @@ const projectImportRules: readonly ImportRule[] = [
 
 /**
  * Files that match `from` must not import files that match `to`, even indirectly. Imports through the module that
- * lists all features do not count, because it loads them lazily.
+ * lists all features do not count, because it loads them lazily. Nor does the lazy import by which a listing of
+ * nftables learns the size of a set.
  */
 const transitiveImportBans: readonly ImportRule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },
@@ -306,8 +312,10 @@ function findTransitiveViolations(
   )
   for (const [file, start] of starts) {
     if (file.match(featureList)) continue
-    for (const { resolved } of imports.get(file) ?? [])
-      if (!starts.has(resolved)) starts.set(resolved, start)
+    for (const { resolved, dynamic } of imports.get(file) ?? []) {
+      const isLazy = dynamic && file.endsWith('/firewall/nft-listing.ts')
+      if (!isLazy && !starts.has(resolved)) starts.set(resolved, start)
+    }
   }
   return [...starts]
     .filter(([file]) => to.some((path) => file.match(path)))

@@ -7,6 +7,7 @@ import { type FirewallSite, mainAddressOf } from '../../core/kernel/firewall-nee
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { ChainsByFamily } from '../firewall/evaluate-chains.ts'
 import { type RulesetReader, readForeignBaseChains } from '../firewall/forwarded-packet.ts'
+import { runListing } from '../firewall/nft-listing.ts'
 import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 
@@ -44,5 +45,5 @@ export const readHostNetworks = (): NonNullable<FirewallSite['networks']> =>
 /** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
 export const listRules: RulesetReader = async (words) =>
   words[0] === 'nft'
-    ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
+    ? ((await runListing(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)

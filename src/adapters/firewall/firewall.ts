@@ -225,7 +225,13 @@ export function createFirewall({
         const outcome = await apply(request).finally(schedulePrespawn)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
         if (outcome === 'removed') return { wasRemoved: true }
-        return { restored: outcome === 'restored' ? [request.resource] : [] }
+        const foreignRule = managedTables.foreignRuleIn(
+          kernelTableNames(name, request.table ?? forwardTable),
+        )
+        return {
+          restored: outcome === 'restored' ? [request.resource] : [],
+          ...(foreignRule && { foreignRule }),
+        }
       } catch (thrown) {
         const cause = thrown instanceof TableMissingError ? thrown.cause : thrown
         const isProgramMissing = cause instanceof ProgramError && cause.isProgramMissing

@@ -20,8 +20,9 @@ import {
   parseBaseChains,
   parseNftTable,
 } from './nft-chains.ts'
+import { runListing } from './nft-listing.ts'
 import { isStarlingTable } from './own-tables.ts'
-import { ProgramError, runProgram } from './program.ts'
+import { ProgramError } from './program.ts'
 
 /** The size limit for a rule listing. Parsing a longer listing would block the agent. */
 export const maxRulesetDumpLength = 1_000_000
@@ -104,4 +105,4 @@ export async function readNftBaseChains(
   return chains
 }
 
-const readRuleset: RulesetReader = (words) => runProgram(words, '', maxRulesetDumpLength)
+const readRuleset: RulesetReader = (words) => runListing(words, maxRulesetDumpLength)

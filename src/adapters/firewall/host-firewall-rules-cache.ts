@@ -11,8 +11,9 @@ import {
   readForeignBaseChains,
 } from './forwarded-packet.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
+import { runListing } from './nft-listing.ts'
 import { isStarlingTable } from './own-tables.ts'
-import { ProgramError, runProgram } from './program.ts'
+import { ProgramError } from './program.ts'
 
 /** The minimum interval for polling rules that send no change notifications, such as those of legacy iptables. */
 const pollIntervalMs = 15_000
@@ -130,8 +131,8 @@ export class HostFirewallRulesCache {
 function runListCommand(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
   // Leave the elements of sets out, because the cache does not follow their changes.
-  const terse = program === 'nft' ? ['--terse'] : []
-  return runProgram([program, ...terse, ...args], '', maxRulesetDumpLength).catch(catchProgramError)
+  const terse = args.includes('table') ? ['--terse'] : []
+  return runListing([program, ...args, ...terse], maxRulesetDumpLength).catch(catchProgramError)
 }
 
 /**

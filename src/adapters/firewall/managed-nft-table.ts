@@ -12,6 +12,7 @@ import type {
 } from '../../core/kernel/tables/table.ts'
 import { memoized } from '../../core/step/memoized.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
+import { hasLargeForeignIntervalSet } from './nft-listing.ts'
 import {
   type FirewallCommandRunner,
   firstErrorLine,
@@ -74,6 +75,13 @@ export class ManagedNftTable {
     this.#alteredSets = new Set([...(this.#alteredSets ?? []), ...sets])
   }
 
+  /** Returns the rules that the kernel has in the table, or none if they cannot be listed. */
+  async listRules(): Promise<string[]> {
+    const listings = await Promise.all(this.#names.map((name) => listTable(name).catch(() => '')))
+    const chains = listings.join('').matchAll(/^\tchain .*?^\t\}/gms)
+    return [...chains].flatMap(([chain]) => chain.match(/(?<=^\t\t).*/gm) ?? [])
+  }
+
   /** Brings the table to `contents`. Rejects with a ProgramError or a TableMissingError. */
   async reconcile(contents: NftTableContents): Promise<TableWriteOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
@@ -83,7 +91,7 @@ export class ManagedNftTable {
         scriptToApplyTableDiff(name, ...prepareTablesForDiff(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
-      if (!isFullRewriteFaster(changes, before)) {
+      if (!(await isFullRewriteFaster(changes, before))) {
         if (await this.#commit(changes, wanted).then(() => true, ignoreRejectedScript))
           return 'written'
         // nft rejected the incremental update, so rewrite the whole table. This can happen with old nft versions,
@@ -191,10 +199,14 @@ const intervalsMax = 10_000
 
 /**
  * True if rewriting the whole table would be faster than running the incremental update `script`. Updates can be slow,
- * because nft 1.0.6 reads all interval sets just to change an element (60 ms for 10,000 intervals).
+ * because nft 1.0.6 reads all of the host's interval sets just to change an element (60 ms for 10,000 intervals).
  */
-const isFullRewriteFaster = (script: string, tables: readonly NftTableObjects[]): boolean =>
-  /^\w+ element /m.test(script) && countAllIntervals(tables) > intervalsMax
+const isFullRewriteFaster = async (
+  script: string,
+  tables: readonly NftTableObjects[],
+): Promise<boolean> =>
+  /^\w+ element /m.test(script) &&
+  (countAllIntervals(tables) > intervalsMax || (await hasLargeForeignIntervalSet()))
 
 const countAllIntervals = (all: readonly NftTableObjects[]): number =>
   all.reduce((sum, objects) => sum + countIntervals(objects), 0)
@@ -223,7 +235,9 @@ async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
   // If these `list` commands fail, fall back to `list table`. They read every table of the address family, and nft can
   // crash if any table has a set that a newer nft version created.
-  const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
+  const listed = await runProgram(['nft', '-t', '--numeric-priority', commands.join('; ')]).catch(
+    () => undefined,
+  )
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))
   return parts.length > 0 ? parts.join('') : undefined
@@ -239,7 +253,7 @@ async function listTable(
 ): Promise<string | undefined> {
   const outcome = await runProgramAllowingNonzeroExit([
     'nft',
-    withElements ? '-s' : '-st',
+    withElements ? '-sy' : '-sty',
     'list',
     'table',
     ...table.split(' '),

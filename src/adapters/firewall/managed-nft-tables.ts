@@ -40,7 +40,12 @@ interface Entry {
    * a quiet period.
    */
   repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
+  /** The latest repairs, each with a rule of another program that it has removed. */
+  recentRepairs: readonly { readonly at: number; readonly foreignRule: string | undefined }[]
 }
+
+/** So many repairs within so long a time show that another program keeps undoing them. */
+const contest = { repairs: 3, periodMs: 300_000 } as const
 
 /**
  * Limits the rate of repairs. Otherwise another program, such as a second agent, could keep the host busy by undoing
@@ -93,10 +98,29 @@ export class ManagedNftTables {
     }
     if (isResync || !isWatched) table.markInDoubt()
     const startedAt = clock.now()
+    // nft does not list rules as they were written, so a foreign rule shows only by its absence after the repair.
+    const before =
+      isRepair && this.#recentRepairsOf(entry).length > 0 ? await table.listRules() : []
     const outcome = await table.reconcile(contents)
     const endedAt = clock.now()
-    if (isRepair) entry.repairs = { count: count + 1, endedAt, tookMs: endedAt - startedAt }
+    if (!isRepair) return outcome
+    entry.repairs = { count: count + 1, endedAt, tookMs: endedAt - startedAt }
+    const after = new Set(before.length > 0 ? await table.listRules() : [])
+    const repair = { at: endedAt, foreignRule: before.find((rule) => !after.has(rule)) }
+    entry.recentRepairs = [...entry.recentRepairs, repair].slice(-contest.repairs)
     return outcome
+  }
+
+  /** Returns the rule that another program keeps putting into the table, if any. */
+  foreignRuleIn(names: readonly string[]): string | undefined {
+    const entry = this.#entries.get(names[0])
+    const recent = entry ? this.#recentRepairsOf(entry) : []
+    if (recent.length < contest.repairs) return undefined
+    return recent.findLast(({ foreignRule }) => foreignRule)?.foreignRule
+  }
+
+  #recentRepairsOf({ recentRepairs }: Entry): Entry['recentRepairs'] {
+    return recentRepairs.filter(({ at }) => this.#deps.clock.now() < at + contest.periodMs)
   }
 
   forget(names: readonly string[]): void {
@@ -148,6 +172,7 @@ export class ManagedNftTables {
       isAwaitingOwnCommit: false,
       presumedOwnSets: [],
       repairs: { count: 0, endedAt: 0, tookMs: 0 },
+      recentRepairs: [],
     }
     this.#entries.set(names[0], entry)
     return entry

@@ -131,7 +131,7 @@ const nftFamilies = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } 
 type Fields = Readonly<Record<string, unknown>>
 type ListedObject = Readonly<Partial<Record<'table' | 'chain' | 'rule' | 'set' | 'map', Fields>>>
 
-function parseListing(listed: string): readonly ListedObject[] {
+export function parseListing(listed: string): readonly ListedObject[] {
   try {
     return (JSON.parse(listed) as { nftables?: readonly ListedObject[] }).nftables ?? []
   } catch {

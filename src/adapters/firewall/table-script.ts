@@ -17,7 +17,8 @@ export const scriptToReplaceTable = (table: string, contents: NftTableObjects): 
  * Returns an nft script that rewrites an existing table in place. The script refills each set atomically, because a
  * deleted and recreated set would briefly be empty.
  *
- * A set is skipped if it is in `intact` (unmodified since our last write) and already matches `contents`.
+ * A set is skipped if it is in `intact` (unmodified since our last write) and already matches `contents`. A chain is not
+ * declared again, because some programs answer each declaration by inserting their rule.
  */
 export function scriptToRewriteTableInPlace(
   table: string,
@@ -42,13 +43,21 @@ export function scriptToRewriteTableInPlace(
   // nft 0.9.8 corrupts its memory if the block of an existing table declares a new set, so add such sets beforehand.
   const existing = new Set(sets.map(([, , name]) => name))
   const missing = contents.sets.filter(({ name }) => !existing.has(name))
+  const bases = listing.matchAll(/^\tchain (\S+) \{\n(?:\t\t(type .*))?/gm)
+  const listedBases = new Map(bases.map(([, name, base = '']) => [name, base]))
+  const undeclared = contents.chains
+    .filter(({ name, base }) => listedBases.get(name) !== (base ? `${base}; policy accept;` : ''))
+    .map((chain) => ({ ...chain, rules: [] }))
   return [
     `flush table ${table}\n`,
     ...commands('flush', sets, [...same]),
     ...commands('delete', sets, contents.sets),
     ...commands('delete', chains, contents.chains),
     ...missing.map((set) => `${commandToAddSet(table, set)}\n`),
-    formatTableDeclaration(table, { ...contents, sets: unwritten }),
+    formatTableDeclaration(table, { sets: unwritten, chains: undeclared }),
+    ...contents.chains.flatMap(({ name, rules }) =>
+      rules.map((rule) => `add rule ${table} ${name} ${rule}\n`),
+    ),
   ].join('')
 }
 

@@ -9,7 +9,7 @@ import { nativeMonitorPath } from './kernel-monitor.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
 import { NetlinkMonitorProcess } from './monitor-process.ts'
 import { NetlinkRequestSocket } from './netlink-request-socket.ts'
-import { netfilterSocketProtocol, netlinkHeaderLength } from './rtnetlink.ts'
+import { netfilterSocketProtocol, netlinkHeaderLength, nftFamilyNames } from './rtnetlink.ts'
 
 // From linux/netfilter/nf_tables.h.
 const messageType = { newChain: 0xa03, newGeneration: 0xa0f, getGeneration: 0xa10 } as const
@@ -17,13 +17,6 @@ const elementTypes: ReadonlySet<number> = new Set([0xa0c, 0xa0e, 0xa1e])
 const setTypes: ReadonlySet<number> = new Set([0xa09, 0xa0b, 0xa1d, ...elementTypes])
 /** Attribute type numbers. For every kind of nftables object, attribute 1 is the name of its table. */
 const attribute = { table: 1, set: 2, generation: 1, chainHook: 4 } as const
-const familyNames: ReadonlyMap<number, string> = new Map([
-  [1, 'inet'],
-  [2, 'ip'],
-  [3, 'arp'],
-  [7, 'bridge'],
-  [10, 'ip6'],
-])
 
 /**
  * The receive buffer size, which fits the notifications of a transaction with 100,000 prefixes. The kernel uses the
@@ -235,5 +228,5 @@ function decodeChange(message: NetlinkMessage): NftChange {
     if (type === attribute.chainHook && message.type === messageType.newChain)
       objectKind = 'base chain'
   })
-  return { table: `${familyNames.get(family) ?? family} ${name}`, objectKind, set }
+  return { table: `${nftFamilyNames.get(family) ?? family} ${name}`, objectKind, set }
 }

@@ -189,3 +189,13 @@ export const addressFlag = {
 
 /** Index of the loopback interface in every network namespace. */
 export const loopbackIndex = 1
+
+/** The families of nftables tables, from linux/netfilter.h. */
+export const nftFamilyNumbers = { inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const
+
+export const nftFamilyNames = new Map<number, keyof typeof nftFamilyNumbers>(
+  Object.entries(nftFamilyNumbers).map(([name, number]) => [
+    number,
+    name as keyof typeof nftFamilyNumbers,
+  ]),
+)

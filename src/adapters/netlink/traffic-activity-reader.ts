@@ -7,12 +7,10 @@ import { type Address, address, type Family } from '../../core/ip/address.ts'
 import { type RecentTraffic, trafficActivityTable } from '../../core/kernel/tables/activity.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import { readAddressValue } from './address-interner.ts'
-import { NetlinkRequestSocket } from './netlink-request-socket.ts'
-import { netfilterSocketProtocol } from './rtnetlink.ts'
-import { dumpSetElements } from './set-elements.ts'
+import { dumpSetElements, openNetfilterSocket } from './set-elements.ts'
 
 export class TrafficActivityReader {
-  readonly #socket = new NetlinkRequestSocket(32_768, { protocol: netfilterSocketProtocol })
+  readonly #socket = openNetfilterSocket()
   readonly #table: string
 
   constructor(protocol: number) {

@@ -184,8 +184,9 @@ async function addHostNetworkDumps(
     else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
   // Try `runProgram` first, because it picks an nft binary that can read this host's rules.
+  // Listing a set of bans with all its elements can take longer than a program may run.
   const ruleset = await runProgram(['nft', 'list', 'ruleset']).then(knownFact, () =>
-    readProgramOutput('nft', 'list', 'ruleset'),
+    readProgramOutput('nft', '--terse', 'list', 'ruleset'),
   )
   if (ruleset.isKnown) contents.textFiles['nft.txt'] = ruleset.value
   else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.fix}`)

@@ -177,6 +177,18 @@ export const hostEventDefinitions = {
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
   }),
+  'firewall-contested': defineProblem<{ part: string; rule: string }>({
+    meaning:
+      "Another program has put a rule into one of starling's tables three times within five minutes. The agent removes it each time, but until then the rule may admit packets that starling would drop.",
+    examples: [{ part: 'opening', rule: 'iifname "wt0" accept' }],
+    describe: ({ part, rule }) =>
+      warningMessage(
+        `another program keeps changing ${describeRuleGroup(part)}, by adding: ${rule}`,
+        "find it with nft monitor, and tell it to leave other programs' tables alone",
+      ),
+    check: '`nft monitor`',
+    fix: "Find the program that writes the rule, and tell it to leave other programs' tables alone. The problem ends five minutes later.",
+  }),
   'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule & FirewallCommands>({
     meaning:
       "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [no problem](../reference/firewall.md#dropped-forwarding).",

@@ -262,7 +262,7 @@ export class Reconciler {
 
   #finishRequest(slot: TrackedResource, outcome: ResourceReconcileResult): void {
     const { name, resource, wasDesired } = slot
-    const { error, isAbsent } = outcome
+    const { error, isAbsent, foreignRule } = outcome
     const value = slot.pendingRequest?.desired
     slot.pendingRequest = undefined
     if (error) slot.observed = { state: isAbsent ? 'absent' : 'unknown' }
@@ -276,6 +276,11 @@ export class Reconciler {
     this.#context.reportProblems(
       `host/${name}`,
       wasDesired && error !== undefined && resource.problem({ ...outcome, error }),
+      foreignRule !== undefined && {
+        code: 'firewall-contested',
+        part: resource.table?.part ?? name,
+        rule: foreignRule,
+      },
     )
     if (error && !wasDesired && slot.failures === 0) {
       this.#context.note({ code: 'sweep-failed', resource: name, error })

@@ -58,6 +58,8 @@ export interface ResourceReconcileResult {
    * disabled or missing.
    */
   readonly restored?: readonly string[]
+  /** A rule that another program keeps putting into the nftables table. */
+  readonly foreignRule?: string
   /** Set if the request removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
   /** The address families in which the request has set the policy of FORWARD to DROP. */

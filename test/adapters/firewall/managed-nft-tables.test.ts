@@ -67,7 +67,13 @@ function keeper(
   write: FirewallCommandRunner = runProgram,
   buffer: { receiveBytes?: number } = {},
 ) {
-  const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
+  const seen = {
+    scripts: [] as string[],
+    waitsMs: [] as number[],
+    reports: 0,
+    now: 0,
+    foreignRule: undefined as string | undefined,
+  }
   const firewall = createFirewall({
     ownTables: starlingNftTables,
     name: 'starling',
@@ -93,12 +99,13 @@ function keeper(
   /** Returns what it did: `nothing`, `difference`, `whole`, `restored`, or an error. */
   async function keep(desired = contentsWith(), more: { isResync?: true } = {}): Promise<string> {
     seen.scripts.length = 0
-    const { error, restored } = await firewall.reconcile({
+    const { error, restored, foreignRule } = await firewall.reconcile({
       resource: 'test',
       table,
       desired,
       ...more,
     })
+    seen.foreignRule = foreignRule
     if (error || restored?.length) return error || 'restored'
     if (seen.scripts.length === 0) return 'nothing'
     return /^(flush|delete) table/m.test(seen.scripts.join('')) ? 'whole' : 'difference'
@@ -275,6 +282,59 @@ function writing(program: string): void {
     await keep(withBlock(contentsWith()))
     assert.doesNotMatch(seen.scripts.join(), / element |10\.0\.0\.1/)
     assert.match(nft(`list set ${inet} admitted`), /{ 127\.0\.0\.1 }/)
+  })
+
+  test('loses an element without that command beside a large set of bans, too', async () => {
+    const { keep, seen } = keeper(program)
+    await keep(contentsWith(['192.0.2.1', '192.0.2.2']))
+    assert.equal(await keep(contentsWith(['192.0.2.1'])), 'difference')
+    const bans = addresses(6_000).filter((_, at) => at % 2 === 0)
+    nft(`table ip bans { set banned { type ipv4_addr; flags interval; elements = { ${bans} }; }; }`)
+    await keep(contentsWith())
+    assert.doesNotMatch(seen.scripts.join(), / element /)
+    assert.match(nft(`list set ${inet} admitted`), /{ 127\.0\.0\.1 }/)
+  })
+
+  test('is repaired without declaring a chain, unless its policy was changed', async () => {
+    const { keep } = keeper(program)
+    await keep()
+    let declarations = 0
+    const listener = new NftablesListener({
+      onCommit(changes) {
+        if (changes.some(({ objectKind }) => objectKind === 'base chain')) declarations += 1
+      },
+      onMissed() {},
+    })
+    await using _listener = { [Symbol.asyncDispose]: () => listener.stop() }
+    await listener.catchUp()
+    const intact = listed()
+    nft(`insert rule ${inet} input iifname wt0 accept`)
+    assert.equal(await keep(), 'restored')
+    await listener.catchUp()
+    assert.equal(declarations, 0)
+    nft(`add chain ${inet} input { policy drop; }`)
+    assert.equal(await keep(), 'restored')
+    assert.deepEqual(listed(), intact)
+  })
+
+  test('names the rule that another program keeps adding, for five minutes', async () => {
+    const { keep, seen } = keeper(program)
+    await keep()
+    const foreignRuleAfter = async (script: string) => {
+      nft(script)
+      seen.now += 60_000
+      await keep()
+      return seen.foreignRule
+    }
+    for (let round = 0; round < 3; round += 1)
+      assert.equal(await foreignRuleAfter('flush ruleset'), undefined)
+    seen.now += 300_000
+    const insertion = `insert rule ${inet} input iifname wt0 accept`
+    for (const expected of [undefined, undefined, 'iifname "wt0" accept'])
+      assert.equal(await foreignRuleAfter(insertion), expected)
+    seen.now += 300_000
+    await keep()
+    assert.equal(seen.foreignRule, undefined)
   })
 
   test('that two agents want is repaired once a second, and at once after a calm period', async () => {

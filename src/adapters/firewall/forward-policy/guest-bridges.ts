@@ -9,7 +9,8 @@ import { address } from '../../../core/ip/address.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
 import { readFileOrEmpty } from '../config-files.ts'
 import { isNamedByDocker } from '../docker/bridges.ts'
-import { runProgram } from '../program.ts'
+import { parseNftTable } from '../nft-chains.ts'
+import { runListing } from '../nft-listing.ts'
 
 /** Returns the guests' bridges. `excluded` names the bridges of Docker and starling. */
 export async function findGuestBridges(
@@ -42,18 +43,16 @@ const ifindexOf = (link: string): number =>
 
 /** Returns the rules that masquerade or translate the source of IPv4 packets. Rules that cannot be read are left out. */
 async function readSourceNatRules(iptables: string): Promise<string[]> {
-  const read = (...words: [string, ...string[]]) => runProgram(words).catch(() => '')
-  const tables = (await read('nft', 'list', 'chains'))
-    .split(/^table /m)
-    .filter((table) => table.includes('type nat hook postrouting'))
-    .flatMap((table) => /^(?:ip|inet) (?!nat |kube-proxy |starling)\S+/.exec(table)?.[0] ?? [])
-  const listings = await Promise.all([
-    read(`${iptables}-save`, '-t', 'nat'),
-    ...tables.map((table) => read('nft', 'list', 'table', ...table.split(' '))),
-  ])
-  return listings
-    .flatMap((text) => text.split('\n'))
-    .filter((rule) => /masquerade|snat/i.test(rule))
+  const read = (...words: [string, ...string[]]) => runListing(words).catch(() => '{}')
+  const rules = (await read(`${iptables}-save`, '-t', 'nat')).split('\n')
+  for (const chains of (await read('nft', 'list', 'chains')).split(/^table /m)) {
+    const table = /^(?:ip|inet) (?!nat |kube-proxy |starling)\S+/.exec(chains)?.[0]
+    if (!table || !chains.includes('type nat hook postrouting')) continue
+    const listing = await read('nft', '--json', 'list', 'table', ...table.split(' '), '--terse')
+    for (const chain of parseNftTable(listing, new Set()).chains.values())
+      rules.push(...chain.map(({ text }) => text))
+  }
+  return rules.filter((rule) => /masquerade|snat/i.test(rule))
 }
 
 /** Returns the IPv4 networks that are routed to a link, also while it has no carrier. */

@@ -31,8 +31,7 @@ export function iptablesScriptFor(table: IptablesTable, name: string, wanted: Ow
     .map((jump) => `-I ${jump.chain} ${ruleNumberOf(jump, table, name)} ${jump.rule}`)
   const deletions = existing.map(({ chain, rule }) => `-D ${chain} ${rule}`)
   return [
-    // With `--noflush` this line creates or empties a chain.
-    ...outdated.map(([chain]) => `:${chain} - [0:0]`),
+    ...outdated.map(([chain]) => (table.chains.has(chain) ? `-F ${chain}` : `-N ${chain}`)),
     ...outdated.flatMap(([chain, rules]) => rules.map((rule) => `-A ${chain} ${rule}`)),
     ...(keyOf(existing) === keyOf(wanted.jumps) ? [] : [...deletions, ...insertions]),
     ...['-F', '-X'].flatMap((option) => obsolete.map((chain) => `${option} ${chain}`)),

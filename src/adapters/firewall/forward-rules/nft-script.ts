@@ -24,7 +24,7 @@ export function nftScriptFor(opened: OpenedNftTable, wanted: OwnChains): string[
       .filter((chain) => !wanted.chains.has(chain))
       .map((chain) => `delete chain ${tableName} ${chain}`),
     ...[...wanted.chains].flatMap(([chain, rules]) => [
-      `add chain ${tableName} ${chain}`,
+      ...(table.chains.has(chain) ? [] : [`add chain ${tableName} ${chain}`]),
       ...rules.map((rule) => `add rule ${tableName} ${chain} ${rule}`),
     ]),
     ...wanted.jumps.map((jump) => {

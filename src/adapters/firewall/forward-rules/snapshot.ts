@@ -21,13 +21,9 @@ import {
   tablesManagedByIptables,
 } from '../iptables-variants.ts'
 import { type NftTable, parseBaseChains, parseNftTable, tablesWithChain } from '../nft-chains.ts'
+import { runListing } from '../nft-listing.ts'
 import { isStarlingTable } from '../own-tables.ts'
-import {
-  ignoreMissingProgram,
-  ProgramError,
-  runProgram,
-  runProgramAllowingNonzeroExit,
-} from '../program.ts'
+import { ignoreMissingProgram, ProgramError, runProgramAllowingNonzeroExit } from '../program.ts'
 import { isManagedThroughNft } from './own-chains.ts'
 
 export interface FirewallSnapshot {
@@ -115,7 +111,7 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     ...filtering.map((each) => `${each.family} ${each.table}`),
     ...opened,
   ]))
-    await runProgram(['nft', '--json', 'list', 'table', ...table.split(' ')])
+    await runListing(['nft', '--json', 'list', 'table', ...table.split(' ')])
       .then((listing) => nftTables.set(table, parseNftTable(listing, known)))
       .catch((thrown) => noteFailure(namingTable(table, thrown)))
   return {

@@ -63,8 +63,8 @@ export async function hasUnsavedFirewalldChanges(): Promise<boolean> {
 }
 
 export const isFirewalldRunning = async (): Promise<boolean> =>
-  (await runProgram(['nft', 'list', 'tables']).catch(() => undefined))?.includes(
-    `inet ${firewalldTableName}\n`,
+  (await runProgram(['nft', 'list', 'chains']).catch(() => undefined))?.includes(
+    `table inet ${firewalldTableName} {`,
   ) ?? true
 
 /** Returns the command with the same effect while firewalld is stopped, or undefined if it has no effect then. */

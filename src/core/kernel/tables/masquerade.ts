@@ -27,7 +27,7 @@ function buildMasqueradeTable(masquerade: DesiredMasqueradeState): NftTableConte
     chains: [
       {
         name: 'postrouting',
-        base: 'type nat hook postrouting priority srcnat',
+        base: 'type nat hook postrouting priority 100',
         rules: [probeExemptionRule(masquerade.probePort), ...masqueradeRules(masquerade)],
       },
     ],

@@ -286,7 +286,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
     ...served.map((family) => `${own(family)} @${isolationSetName(direction, family)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
-  const base = 'type filter hook forward priority filter'
+  const base = 'type filter hook forward priority 0'
   const toHost =
     direction === 'egress' && layout.mode === 'projects' ? [buildToHostChain(layout)] : []
   return [untracked, { name: direction, base, rules }, ...toHost]
@@ -295,7 +295,7 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
 /** As on an internal network of Docker, a container reaches its gateway, but no other address of its host. */
 const buildToHostChain = ({ bridge, pools }: PolicyRuleInputs): NftTableChain => ({
   name: 'egress_to_host',
-  base: 'type filter hook input priority filter',
+  base: 'type filter hook input priority 0',
   rules: [
     `iifname != "${bridge}" accept`,
     ...pools.map(({ family, text }) => {
