@@ -13,7 +13,7 @@ services:
     network_mode: host
     pid: host
     cap_drop: [ALL]
-    cap_add: [NET_ADMIN, SYS_PTRACE]
+    cap_add: [NET_ADMIN, NET_RAW, SYS_PTRACE]
     security_opt: ["no-new-privileges:true"]
     read_only: true
     volumes:

@@ -195,7 +195,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # Legacy iptables needs NET_RAW, and the lock below.
+              # iptables needs NET_RAW for ipsets. Its legacy variant always does, and also needs the lock below.
               add: [NET_ADMIN, NET_RAW, SYS_PTRACE, DAC_OVERRIDE]
           volumeMounts:
             - name: state

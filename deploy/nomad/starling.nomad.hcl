@@ -69,7 +69,7 @@ job "starling" {
         # Recent clients need `allowed_modes` in their configuration to allow this.
         pid_mode        = "host"
         cap_drop        = ["ALL"]
-        cap_add         = ["NET_ADMIN", "SYS_PTRACE"]
+        cap_add         = ["NET_ADMIN", "NET_RAW", "SYS_PTRACE"]
         security_opt    = ["no-new-privileges:true"]
         readonly_rootfs = true
 

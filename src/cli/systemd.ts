@@ -50,7 +50,7 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
               appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${path}\n`),
             ),
         )
-      if ((await usesLegacyIptables()) && !(await mayOpenRawSockets()))
+      if ((await usesLegacyIptables()) && !existsSync(legacyIptablesDropIn.path))
         await steps.perform('service', ['write', legacyIptablesDropIn.path], allowLegacyIptables)
       if (!isRunning || (!isServiceStartedAtBoot() && (await isActiveOrEnabled())))
         await steps.perform('service', ['run', startCommand.join(' ')], () =>
@@ -90,11 +90,6 @@ ReadWritePaths=-/run/xtables.lock
 async function usesLegacyIptables(): Promise<boolean> {
   const version = await readProgramOutput('iptables', '--version')
   return (version.isKnown && !version.value.includes('nf_tables')) || hasLegacyIptablesTables()
-}
-
-async function mayOpenRawSockets(): Promise<boolean> {
-  const shown = await showUnit('--property=CapabilityBoundingSet')
-  return shown.isKnown && shown.value.includes('cap_net_raw')
 }
 
 async function allowLegacyIptables(): Promise<void> {

@@ -140,8 +140,8 @@ describe("the agent's container", () => {
       '/opt/cni/bin:/opt/cni/bin',
       '/etc/cni/net.d:/etc/cni/net.d',
     ].sort()
-    // Another user may own the node's CNI directories, and kube-proxy may use legacy iptables.
-    const added = [...needed.added, 'DAC_OVERRIDE', 'NET_RAW'].sort()
+    // Another user may own the node's CNI directories.
+    const added = [...needed.added, 'DAC_OVERRIDE'].sort()
     assert.deepEqual(ofPod(pod, agent), { ...needed, added, mounts })
     assert.equal(agent.securityContext?.allowPrivilegeEscalation, false)
     // This is Docker's default.

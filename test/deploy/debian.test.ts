@@ -192,10 +192,10 @@ describe('the Debian package', () => {
     it('gives the agent the capabilities of the unit and no others', async () => {
       const pid = await machine.unitProperty(unit, 'MainPID')
       const status = await done(['cat', `/proc/${pid}/status`], machine)
-      // CAP_NET_ADMIN and CAP_CHOWN.
+      // CAP_NET_RAW, CAP_NET_ADMIN and CAP_CHOWN.
       for (const set of ['CapPrm', 'CapEff', 'CapBnd']) {
         const bits = new RegExp(`^${set}:\\s*(.*)$`, 'm').exec(status)?.[1]
-        assert.equal(Number.parseInt(bits ?? '', 16), (1 << 12) | (1 << 0), set)
+        assert.equal(Number.parseInt(bits ?? '', 16), (1 << 13) | (1 << 12) | (1 << 0), set)
       }
       assert.match(status, /^NoNewPrivs:\s*1$/m)
       assert.match(status, /^Seccomp:\s*2$/m)

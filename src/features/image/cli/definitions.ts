@@ -2,7 +2,6 @@
 
 import { createHash } from 'node:crypto'
 import { hostname } from 'node:os'
-import { hasLegacyIptablesTables } from '../../../adapters/firewall/iptables-variants.ts'
 import { defaultSettingsPath } from '../../../cli/service.ts'
 import { configFileEnvVarName, environmentVariableOf } from '../../../config/names.ts'
 import { hostRootEnvVarName } from '../../../ports/host-path.ts'
@@ -20,7 +19,6 @@ export interface Site {
   readonly image: string
   /** The path of Docker's socket on the host. */
   readonly dockerSocket: string
-  readonly usesLegacyIptables: boolean
   /** True with `userns-remap`, where volumes belong to another user than root. */
   readonly remapsUsers: boolean
   readonly logDriver: string
@@ -36,7 +34,6 @@ export async function readSite(
   return {
     image: own.Config.Image,
     dockerSocket,
-    usesLegacyIptables: await hasLegacyIptablesTables(),
     remapsUsers: SecurityOptions?.includes('name=userns') === true,
     logDriver: LoggingDriver,
   }
@@ -139,7 +136,7 @@ const hostRoot = '/host'
 
 /** "What it makes" in docs/reference/container.md gives the reason for each privilege. */
 function defineWithAgentsPrivileges(
-  { image, dockerSocket, usesLegacyIptables, remapsUsers }: Site,
+  { image, dockerSocket, remapsUsers }: Site,
   { variables, binds }: { readonly variables: Variables; readonly binds: readonly string[] },
 ) {
   const all = {
@@ -157,11 +154,7 @@ function defineWithAgentsPrivileges(
       Init: false,
       ReadonlyRootfs: true,
       CapDrop: ['ALL'],
-      CapAdd: [
-        'NET_ADMIN',
-        ...(usesLegacyIptables ? ['NET_RAW'] : []),
-        ...(remapsUsers ? ['DAC_OVERRIDE'] : []),
-      ],
+      CapAdd: ['NET_ADMIN', 'NET_RAW', ...(remapsUsers ? ['DAC_OVERRIDE'] : [])],
       // SELinux would deny access to the host's files, and they must not be relabelled.
       SecurityOpt: ['no-new-privileges:true', 'label=disable'],
       DeviceCgroupRules: ['c 10:200 rw'],
