@@ -224,7 +224,7 @@ export class FakeKernel {
   }
 
   configureFirewall({ resource, desired }: FirewallReconcileRequest): ResourceReconcileResult {
-    if (resource === 'survey' || resource === 'transit') return {}
+    if (resource === 'survey') return {}
     this.firewall = { ...this.firewall, [resource]: desired }
     return {}
   }

@@ -55,6 +55,7 @@ export interface HandlerDeps {
   readonly readKeyring: () => Keyring | string
   /** Brings the problem `key-file-changed` up to date. */
   readonly checkKeyFile?: () => Promise<void>
+  readonly readStrangers?: () => Promise<api.StrangersInfo | undefined>
   readonly describe: LogNoteFormatter
   readonly features: readonly FeatureApi[]
   readonly offers: ApisOfferedByFeatures
@@ -80,15 +81,17 @@ export function operatorServiceHandlers(
       controller.abort()
     }
     const view = await snapshotForStatus(agentControl.view())
-    const [links, missingPrivileges] = await Promise.all([
+    const [links, missingPrivileges, strangers = null] = await Promise.all([
       // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe
       // routes that differ.
       view.convergence.kernelEqual ? (new Map() as LinkNamesByIndex) : readLinkNames(),
       listMissingPrivileges(),
+      deps.readStrangers?.(),
     ])
     const base = {
       ...toStatusResponse(view, process.uptime() * 1_000, links, describe),
       inabilities: missingPrivileges,
+      strangers,
     }
     const added = features.map((feature) => feature.buildStatusFields(view, deps.offers))
     return Object.assign(base, ...(await Promise.all(added)))

@@ -104,6 +104,7 @@ export function toStatusResponse(
     lockedOut: view.lockedOut,
     staged: view.staged,
     filteringRules: view.filteringRules,
+    strangers: null,
   }
 }
 

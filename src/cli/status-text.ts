@@ -9,6 +9,7 @@ import { formatDuration } from '../messages/status/format.ts'
 import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../messages/status/problems.ts'
 import { formatRouteTarget } from '../messages/status/route.ts'
+import { strangersStatusRows } from '../messages/status/strangers.ts'
 import { summarizeStatus } from '../messages/status/summary.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
 import { clusterStatusCommand } from './cluster-status.ts'
@@ -131,6 +132,7 @@ function formatStatusDetails(
     ...status.filteringRules.map(
       (rule) => ['firewall', `may drop containers' packets: ${rule}`] as const,
     ),
+    ...strangersStatusRows(status),
     ['digest', status.digest],
     ['versions', formatVersionCounts(status)],
     ...status.inabilities.map(

@@ -65,6 +65,7 @@ import { watchHost } from './host-checks.ts'
 import { createKeyFileWatch } from './key-file-watch.ts'
 import { watchNextBoot } from './next-boot-watch.ts'
 import { saveAtStop } from './save-at-stop.ts'
+import { readStrangers } from './strangers.ts'
 import {
   buildAgentConfig,
   buildLibp2pOptions,
@@ -285,6 +286,7 @@ class Daemon {
       features: apis,
       readKeyring: () => clusterKeys.reload(),
       checkKeyFile: keyFile.check,
+      readStrangers: () => readStrangers(config, this.#firewall.lastWrittenTables().forward),
       settings: settings.map(stringifySetting),
     })
     const context: DaemonContext = {

@@ -11,7 +11,7 @@ import {
   isOnForwardingPath,
   sampleFlowOfStranger,
 } from '../firewall/evaluate-chains.ts'
-import { familiesWhereAgentEnabledForwarding } from '../firewall/forward-policy/forward-policy-installer.ts'
+import { familiesWhereAgentEnabledForwarding } from '../firewall/forward-policy/forwarding-change.ts'
 import { readForeignBaseChains, readNftBaseChains } from '../firewall/forwarded-packet.ts'
 import {
   dumpIptablesVariants,

@@ -7,7 +7,7 @@
 
 import { type Address, address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
-import { forwardMarks } from '../../core/kernel/tables/forward.ts'
+import { forwardMarks } from '../../core/kernel/tables/forward-marks.ts'
 import type { FirewallVerdict, PacketPort } from '../../core/paths/explain/lookup.ts'
 import type { MarkUse } from './mark-use.ts'
 
@@ -46,6 +46,7 @@ export interface FirewallRule {
   readonly action: RuleAction
   readonly readsConntrack: boolean
   readonly markUse?: MarkUse
+  readonly usesConnectionMark?: boolean
 }
 
 /** What a matching rule does. `pass-on` continues with the next rule, and `unknown` may have any effect. */
@@ -224,14 +225,14 @@ export function findPossibleDrops(base: BaseChain, packet: FirewallFlow): string
   return base.policy === 'drop' && mayEnd ? [...found, policyOutcomeOf(base).by] : found
 }
 
-/** Whether the flow has a packet mark. Only starling's own marks are known. */
+/** Whether the flow's packets or their connection have a mark. Only starling's own marks are known. */
 export function matchesMark(
   { mark }: FirewallFlow,
   { value, mask }: Record<'value' | 'mask', unknown>,
 ): boolean | undefined {
-  const isOurs = value === forwardMarks.early || value === forwardMarks.late
-  if (mask !== forwardMarks.mask || !isOurs) return undefined
-  return mark !== undefined && value === forwardMarks[mark]
+  const ours = [forwardMarks.packet, forwardMarks.connection].flatMap(Object.entries)
+  const [name] = ours.find(([, each]) => each === value) ?? []
+  return mask === forwardMarks.mask && name ? name === mark : undefined
 }
 
 /** The default of `net.ipv4.ip_local_port_range`. */

@@ -13,7 +13,7 @@ import { flowsOf } from './refusals.ts'
 
 /** Rules that guard another program's own addresses, and reverse path checks. None meets the cluster's packets. */
 const rulesOfPrograms =
-  / -A (KUBE-|STARLING|DOCKER |DOCKER-I|ts-)| (kube-proxy|docker-bridges) | PREROUTING -d \S+\/(32|128) ! -i \S+ -j DROP$| fib false| -m rpfilter /
+  / -A (KUBE-|STARLING(?!\S*-HOST)|DOCKER |DOCKER-I|ts-)| (kube-proxy|docker-bridges) | PREROUTING -d \S+\/(32|128) ! -i \S+ -j DROP$| fib false| -m rpfilter /
 
 const rulesListedMax = 8
 

@@ -4,7 +4,6 @@
  */
 
 import type {
-  DesiredForwardPolicy,
   FirewallReconcileRequest,
   FirewallSurveyRequest,
   ResourceReconcileResult,
@@ -23,9 +22,11 @@ import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
-import { ForwardPolicyInstaller } from './forward-policy/forward-policy-installer.ts'
 import { isDockerEnabledAtBoot } from './forward-policy/host-settings.ts'
-import { ForwardRuleInstaller } from './forward-rules/forward-rule-installer.ts'
+import {
+  ForwardRuleInstaller,
+  type ForwardRuleInstallerOptions,
+} from './forward-rules/forward-rule-installer.ts'
 import { HostFirewallRulesCache } from './host-firewall-rules-cache.ts'
 import { findFirewallLeftovers, type LeftoverFirewallRules } from './leftovers.ts'
 import {
@@ -46,7 +47,8 @@ import {
 import { surveyHostFirewall } from './survey.ts'
 import { createTableWriter } from './table-writer.ts'
 
-export interface FirewallOptions {
+export interface FirewallOptions
+  extends Pick<ForwardRuleInstallerOptions, 'expectsDocker' | 'isGuess'> {
   readonly name: string
   readonly ownTables: readonly NftTableDefinition[]
   readonly clock: Clock
@@ -69,6 +71,8 @@ export function createFirewall({
   clock,
   listen,
   write: dryWrite,
+  expectsDocker = isDockerEnabledAtBoot(),
+  isGuess,
 }: FirewallOptions): Firewall {
   const write = dryWrite ?? runProgram
   let changed = (): void => {}
@@ -107,8 +111,6 @@ export function createFirewall({
       if (!absentTables.has(table)) await removeTable(name, table, write)
       absentTables.add(table)
     }
-    // The rules that pass the policy of FORWARD are shorter with the table.
-    if (state?.announced.length && !tables.forward) changed()
     tables = { ...tables, forward: state }
     return outcome
   }
@@ -116,14 +118,14 @@ export function createFirewall({
     name,
     ownTables,
     writeTable: writeForwardTable,
+    isDryRun: dryWrite !== undefined,
+    expectsDocker,
+    isGuess,
     // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
     write: (...args) => write(...args).finally(() => rules.markDirty()),
   })
-  const forwardPolicy = new ForwardPolicyInstaller({
-    name,
-    write: dryWrite,
-    expectsDocker: isDockerEnabledAtBoot(),
-  })
+  /** True once the forward rules of an earlier run are known to be gone, until the firewall changes. */
+  let isSwept = false
   /** The names of the firewall resources (tables and forward rules) that this process may have written. */
   const writtenResources = new Set<string>()
   let listing: Promise<LeftoverFirewallRules> | undefined
@@ -144,6 +146,7 @@ export function createFirewall({
     // have deleted.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (others.some(isOurs)) absentTables.clear()
+    isSwept &&= others.length === 0
     if (isSurveyed || others.some((change) => isOurs(change) || forwardRules.isAffectedBy(change)))
       changed()
   }
@@ -165,8 +168,7 @@ export function createFirewall({
     else stopPrespawnedNft()
   }
   const stopIfIdle = async (): Promise<void> => {
-    if (writtenResources.size === 0 && !isSurveying && !forwardPolicy.hasChain)
-      await stopListening()
+    if (writtenResources.size === 0 && !isSurveying) await stopListening()
   }
   const runSurvey = async (
     surveyRequest: FirewallSurveyRequest | undefined,
@@ -180,13 +182,10 @@ export function createFirewall({
     await rules.refresh({ isWatched: await catchUp() })
     return { findings: await surveyHostFirewall(rules, surveyRequest) }
   }
-  const reconcileForwardPolicy = async (
-    desired: DesiredForwardPolicy,
-  ): Promise<ResourceReconcileResult> => {
-    const dropPoliciesSet = await forwardPolicy.reconcile(desired)
-    if (forwardPolicy.hasChain) await catchUp()
-    return { dropPoliciesSet }
-  }
+  const takeDropPolicies = ({ table }: FirewallReconcileRequest): ResourceReconcileResult =>
+    table || forwardRules.dropPoliciesSet.length === 0
+      ? {}
+      : { dropPoliciesSet: forwardRules.dropPoliciesSet.splice(0) }
   const remove = async ({ resource, table }: FirewallReconcileRequest): Promise<Outcome> => {
     // List the agent's tables and rules in the kernel. Concurrent removals share the listing, so nft runs only once.
     listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
@@ -204,9 +203,16 @@ export function createFirewall({
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
   const apply = async (
-    request: Exclude<FirewallReconcileRequest, { resource: 'survey' | 'transit' }>,
+    request: Exclude<FirewallReconcileRequest, { resource: 'survey' }>,
   ): Promise<Outcome> => {
-    if (!request.desired) return remove(request)
+    const isIdle = !request.table && request.desired && !forwardRules.hasWork(request.desired)
+    if (isIdle && (isSwept || isGuess)) return 'as it was'
+    if (!request.desired || isIdle) {
+      const outcome = await remove(request)
+      isSwept ||= !request.table
+      return outcome
+    }
+    isSwept &&= request.table !== undefined
     writtenResources.add(request.resource)
     if (request.table) {
       const contents = validateBridgeName(request.table.contents(request.desired))
@@ -220,8 +226,6 @@ export function createFirewall({
     async reconcile(request) {
       try {
         if (!request.table && request.resource === 'survey') return await runSurvey(request.desired)
-        if (!request.table && request.resource === 'transit')
-          return await reconcileForwardPolicy(request.desired)
         const outcome = await apply(request).finally(schedulePrespawn)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
         if (outcome === 'removed') return { wasRemoved: true }
@@ -231,6 +235,7 @@ export function createFirewall({
         return {
           restored: outcome === 'restored' ? [request.resource] : [],
           ...(foreignRule && { foreignRule }),
+          ...takeDropPolicies(request),
         }
       } catch (thrown) {
         const cause = thrown instanceof TableMissingError ? thrown.cause : thrown
@@ -244,6 +249,7 @@ export function createFirewall({
           error: await explainMissingModules(errorMessageOf(thrown), contents),
           isAbsent: thrown instanceof TableMissingError,
           isProgramMissing,
+          ...takeDropPolicies(request),
         }
       }
     },
@@ -255,7 +261,7 @@ export function createFirewall({
       isStopped = true
       schedulePrespawn()
       managedTables.stop()
-      if (!dryWrite) await tableWriter.separate()
+      if (!dryWrite) await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
       await stopListening()
     },
   }

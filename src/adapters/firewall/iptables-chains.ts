@@ -16,7 +16,7 @@ import {
   threeValuedOr,
 } from './evaluate-chains.ts'
 import { parseIptablesTable } from './iptables-variants.ts'
-import { markUseInIptables } from './mark-use.ts'
+import { markUseInIptables, usesConnectionMark } from './mark-use.ts'
 
 /** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
 const builtInChains = [
@@ -92,6 +92,7 @@ function createLazyRule(chain: string, text: string): FirewallRule {
     text: `iptables -A ${chain} ${text}`,
     matches: (packet) => threeValuedAnd(read().conditions.map((condition) => condition(packet))),
     readsConntrack: /-m (conn|state|helper)/.test(text),
+    usesConnectionMark: usesConnectionMark(text),
     get markUse() {
       return markUseInIptables(text)
     },
@@ -141,7 +142,7 @@ function parseRule(chain: string, text: string): ParsedRule {
 
 /** The supported iptables options that take a value. Each is either evaluated or safe to ignore. */
 const optionsWithValue: ReadonlySet<string> = new Set([
-  ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
+  ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '--ctdir', '-p'],
   ...['--dport', '--dports', '--sport', '--sports', '--mark'],
   ...['--src-type', '--dst-type', '--tcp-flags'],
 ])
@@ -168,6 +169,8 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
           .toLowerCase()
           .split(',')
           .some((state) => state === conntrackStateOf(flow) || (state === 'dnat' && flow.isDnat))
+    case '--ctdir':
+      return ({ isReply, isUntracked }) => !isUntracked && isReply === (value === 'REPLY')
     case '-p':
       return ({ protocol = 'tcp' }) => value === protocol || value === 'all'
     case '--dport':
@@ -220,6 +223,7 @@ const supportedMatchModules: ReadonlySet<string> = new Set([
   'udp',
   'sctp',
   'mark',
+  'connmark',
   'multiport',
 ])
 

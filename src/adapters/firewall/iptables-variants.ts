@@ -18,6 +18,12 @@ export interface IptablesTable {
   readonly rules: ReadonlyMap<string, readonly string[]>
 }
 
+/** One variant of iptables in one family. `saveOutput` has the table `filter`. */
+export interface IptablesSnapshot extends IptablesVariantDump {
+  readonly filter: IptablesTable
+  readonly raw: IptablesTable
+}
+
 /** Parses one table from the output of `iptables-save`. A missing table is returned as empty. */
 export function parseIptablesTable(saveOutput: string, name: string): IptablesTable {
   const table = new RegExp(`^\\*${name}$[\\s\\S]*?^COMMIT$`, 'm').exec(saveOutput)?.[0] ?? ''
@@ -65,19 +71,28 @@ export async function dumpIptablesVariants(
     table,
     read = runProgram,
     readLoadedTables = readLegacyIptablesTableNames,
+    onFailure,
   }: {
     readonly table?: 'filter' | 'raw' | 'mangle'
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly readLoadedTables?: (family: Family) => Promise<readonly string[]>
+    /** If given, a variant that fails is left out. */
+    readonly onFailure?: (thrown: unknown) => void
   } = {},
 ): Promise<IptablesVariantDumps> {
   const plain = family === 4 ? 'iptables' : 'ip6tables'
   const found: IptablesVariantDump[] = []
   const add = async (program: string): Promise<boolean> => {
     const words = [`${program}-save`, ...(table ? ['-t', table] : [])] as const
-    const saveOutput = await read(words).catch(ignoreMissingProgram)
-    if (saveOutput !== undefined) found.push({ family, program, saveOutput })
-    return saveOutput !== undefined
+    try {
+      const saveOutput = await read(words).catch(ignoreMissingProgram)
+      if (saveOutput === undefined) return false
+      found.push({ family, program, saveOutput })
+    } catch (thrown) {
+      if (!onFailure) throw thrown
+      onFailure(thrown)
+    }
+    return true
   }
   const hasNft = await add(`${plain}-nft`)
   const tables = await readLoadedTables(family)
@@ -90,6 +105,9 @@ export async function dumpIptablesVariants(
     readError: isComplete ? undefined : `the program ${plain}-legacy-save is not there`,
   }
 }
+
+export const isLegacyIptablesDefault = async (): Promise<boolean> =>
+  (await runProgram(['iptables', '--version']).catch(() => '')).includes('legacy')
 
 export const hasLegacyIptablesTables = async (): Promise<boolean> =>
   (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))).flat().length > 0

@@ -1,13 +1,13 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
+import type { Family } from '../../core/ip/address.ts'
 import { formerDockerTable, forwardTable } from '../../core/kernel/tables/forward.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {
-  didAgentSetIpv6DropPolicy,
-  type ForwardPolicyRemoval,
-  removeForwardPolicyRules,
-} from './forward-policy/forward-policy-installer.ts'
-import { starlingPassChainName } from './forward-policy/pass-chain.ts'
+  readSavedForwardingChange,
+  recordForwardingChange,
+} from './forward-policy/forwarding-change.ts'
+import { passChainName } from './forward-policy/plan-policy.ts'
 import { ForwardRuleInstaller } from './forward-rules/forward-rule-installer.ts'
 import { iptablesChainNames, nftChainNames } from './forward-rules/own-chains.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
@@ -45,9 +45,16 @@ export async function findFirewallLeftovers(
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
-    lines?.has(`chain ${starlingPassChainName(name)} {`) || didAgentSetIpv6DropPolicy()
+    lines?.has(`chain ${passChainName(name)} {`) || readSavedForwardingChange(6) === 'limited'
   const hasAny = mayHaveForwardRules || hasForwardPolicy || tables.length > 0
   return { mayHaveForwardRules, hasTable, filtersBridge, hasAny }
+}
+
+export interface ForwardPolicyRemoval {
+  /** The families in which the policy has been set back to ACCEPT. */
+  readonly reopened: readonly Family[]
+  /** The families in which no change of ours is left, so that their marker can be cleared. */
+  readonly undone: readonly Family[]
 }
 
 /** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
@@ -56,9 +63,20 @@ export async function removeOwnFirewallRules(
   ownTables: readonly NftTableDefinition[],
 ): Promise<ForwardPolicyRemoval> {
   // The accept rules go first, because one of the tables limits them.
-  await new ForwardRuleInstaller({ name, ownTables, writeTable: async () => undefined }).remove()
+  const installer = new ForwardRuleInstaller({ name, ownTables, writeTable: async () => undefined })
+  await installer.remove()
   for (const table of ownTables) await removeTable(name, table)
-  return removeForwardPolicyRules(name)
+  // Removing our other chains can make a table readable for iptables again.
+  const plans = await installer.remove({ undoesPolicy: true })
+  return {
+    reopened: plans.flatMap(({ family, policy }) => (policy ? family : [])),
+    undone: plans.flatMap(({ family, marker }) => (marker ? family : [])),
+  }
+}
+
+/** For a host that leaves the cluster: nothing sets the policy again afterwards. */
+export function clearForwardingMarker({ undone }: ForwardPolicyRemoval): void {
+  for (const family of undone) recordForwardingChange(family, 'none')
 }
 
 /**

@@ -1,12 +1,16 @@
-/** Recognizes other programs' rules that need the byte of the packet mark which starling's forward table uses. */
+/** Recognizes other programs' rules that need the marks which starling's forward table uses. */
 
-import { forwardMarks } from '../../core/kernel/tables/forward.ts'
+import { forwardMarks } from '../../core/kernel/tables/forward-marks.ts'
 
 /**
  * - `sets-byte`: the rule gives that byte a value, so we could not mark the packet.
  * - `whole-mark`: the rule compares, saves or overwrites the byte with the rest, which matters in the forward hook.
  */
 export type MarkUse = 'sets-byte' | 'whole-mark' | undefined
+
+/** True if the text of a rule of iptables, or the JSON of one of nftables, reads or writes the connection's mark. */
+export const usesConnectionMark = (rule: string): boolean =>
+  /connmark|"ct":\{"key":"mark"/i.test(rule)
 
 const coversByte = (bits: unknown): boolean => (Number(bits) & forwardMarks.mask) !== 0
 

@@ -23,7 +23,7 @@ import {
   threeValuedOr,
 } from './evaluate-chains.ts'
 import { isBuiltInIptablesChain } from './iptables-chains.ts'
-import { markUseInNftables } from './mark-use.ts'
+import { markUseInNftables, usesConnectionMark } from './mark-use.ts'
 import { ProgramError } from './program.ts'
 
 export const firewalldTableName = 'firewalld'
@@ -195,16 +195,18 @@ function expandVerdictMap(rule: Fields): Fields[] {
 function parseRule({ expr, family, table, chain, handle }: Fields): NftRule {
   const statements = Array.isArray(expr) ? (expr as readonly Fields[]) : []
   const last = statements.at(-1) ?? {}
+  const json = JSON.stringify(statements)
   return {
     handle: Number(handle),
     text: `nft ${family} ${table} ${chain}: ${statements.map(formatStatement).filter(Boolean).join(' ')}`,
     matches: (packet) => threeValuedAnd(statements.map((each) => matchesStatement(each, packet))),
     action: parseAction(last),
+    usesConnectionMark: usesConnectionMark(json),
     get markUse() {
       return markUseInNftables(statements)
     },
     // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
-    readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
+    readsConntrack: /"(ct|xt)\b/.test(json),
   }
 }
 
@@ -253,8 +255,9 @@ function matchesAnyValue(left: Fields, right: unknown, packet: FirewallFlow): bo
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const { fib } = left
-  const [masked, mask] = (left['&'] ?? []) as [{ meta?: Fields }?, unknown?]
-  if (masked?.meta?.key === 'mark') return matchesMark(packet, { value: right, mask })
+  const [masked, mask] = (left['&'] ?? []) as [Record<string, Fields>?, unknown?]
+  if ((masked?.meta ?? masked?.ct)?.key === 'mark')
+    return matchesMark(packet, { value: right, mask })
   return threeValuedOr(
     values.map((value) =>
       fib ? matchesFibType(fib as Fields, value, packet) : matchesValue(left, value, packet),
@@ -284,7 +287,7 @@ function matchesValue(
   const { key } = (meta ?? ct ?? {}) as Fields
   if (meta && (key === 'iifname' || key === 'iif')) return matchesInterfaceName(packet.iif, value)
   if (meta && (key === 'oifname' || key === 'oif')) return matchesInterfaceName(packet.oif, value)
-  if (meta && key === 'mark') {
+  if (key === 'mark') {
     // Some versions of nft list a mask as the length of a prefix.
     const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
     return matchesMark(packet, { value: addr, mask: 2 ** 32 - 2 ** (32 - Number(len)) })
@@ -296,6 +299,8 @@ function matchesValue(
   // `ct status snat` never matches, because traffic between the cluster's containers keeps its source.
   if (ct && key === 'status' && value === 'dnat') return packet.isDnat === true
   if (ct && key === 'status') return value === 'snat' ? false : undefined
+  if (ct && key === 'direction')
+    return !packet.isUntracked && packet.isReply === (value === 'reply')
   if (ct && key === 'state') {
     return isLiteral(value) ? value === conntrackStateOf(packet) : undefined
   }

@@ -1,9 +1,7 @@
 /** Lists all nftables tables that an agent can create, including those of disabled features. */
 
-import { forwardTable } from '../../core/kernel/tables/forward.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import { baseNftTables } from '../../core/kernel/tables/tables.ts'
-import { runProgram } from './program.ts'
 
 export interface FeatureWithNftTables {
   /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
@@ -25,10 +23,3 @@ export function isStarlingTable(name: string, ownTables: readonly NftTableDefini
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)
 }
-
-/** True if the forward table of the agent called `name` is in the kernel, and marks packets. */
-export const areForwardedPacketsMarked = (name: string): Promise<boolean> =>
-  runProgram(['nft', 'list', 'chain', 'inet', name + forwardTable.suffix, 'late']).then(
-    (listing) => listing.includes('meta mark set'),
-    () => false,
-  )

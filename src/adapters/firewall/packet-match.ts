@@ -2,7 +2,13 @@
 
 import type { Family } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import { formatMark, forwardMarks, nftMatchForMark } from '../../core/kernel/tables/forward.ts'
+import {
+  type ForwardMark,
+  formatMark,
+  forwardMarks,
+  type MarkCarrier,
+  nftMatchForMark,
+} from '../../core/kernel/tables/forward-marks.ts'
 import { nftKeywordByFamily } from '../../core/kernel/tables/table.ts'
 
 /** A field that is absent matches all packets. An empty `from` or `to` matches none. */
@@ -10,16 +16,17 @@ export interface PacketMatch {
   readonly from?: readonly Prefix[]
   readonly to?: readonly Prefix[]
   readonly iif?: string | undefined
-  readonly oif?: string
-  readonly mark?: 'early' | 'late'
-  readonly states?: 'RELATED,ESTABLISHED' | 'DNAT'
+  readonly oif?: string | undefined
+  readonly mark?: readonly [ForwardMark, MarkCarrier]
+  readonly state?: 'RELATED' | 'ESTABLISHED' | 'DNAT'
+  readonly isReply?: true
   /** The destinations that the connection must not have had before DNAT. */
   readonly notOriginallyTo?: readonly Prefix[]
 }
 
 /** Returns the rules exactly as `iptables-save` prints them, so that the two can be compared. */
 export function formatIptablesRules(match: PacketMatch, family: Family, target: string): string[] {
-  const { from, to, iif, oif, mark, states, notOriginallyTo = [] } = match
+  const { from, to, iif, oif, mark, state, isReply, notOriginallyTo = [] } = match
   const options = (name: string, prefixes: readonly Prefix[] | undefined) =>
     prefixes
       ? prefixesForIptables(prefixes, family).map(({ length, text }) =>
@@ -29,8 +36,9 @@ export function formatIptablesRules(match: PacketMatch, family: Family, target: 
   const rest = [
     iif && `-i ${iif}`,
     oif && `-o ${oif}`,
-    mark && `-m mark --mark ${formatMark(forwardMarks[mark])}/${formatMark(forwardMarks.mask)}`,
-    states && `-m conntrack --ctstate ${states}`,
+    mark && iptablesMatchForMark(...mark),
+    state && `-m conntrack --ctstate ${state}`,
+    isReply && '-m conntrack --ctdir REPLY',
     ...prefixesForIptables(notOriginallyTo, family).map(
       ({ first, last, text }) =>
         `-m conntrack ! --ctorigdst ${first === last ? text.split('/')[0] : text}`,
@@ -44,12 +52,15 @@ export function formatIptablesRules(match: PacketMatch, family: Family, target: 
   )
 }
 
+export const iptablesMatchForMark = (mark: ForwardMark, carrier: MarkCarrier): string =>
+  `-m ${carrier === 'packet' ? 'mark' : 'connmark'} --mark ${formatMark(forwardMarks[carrier][mark])}/${formatMark(forwardMarks.mask)}`
+
 export function formatNftRules(
   match: PacketMatch,
   families: readonly Family[],
   verdict: string,
 ): string[] {
-  const { from, to, iif, oif, mark, states, notOriginallyTo } = match
+  const { from, to, iif, oif, mark, state, isReply, notOriginallyTo } = match
   const rules = families.flatMap((v) => {
     const ip = nftKeywordByFamily[v]
     const [sources, destinations, originals] = [from, to, notOriginallyTo].map((prefixes) =>
@@ -61,8 +72,9 @@ export function formatNftRules(
       oif && `oifname "${oif}"`,
       sources && `${ip} saddr { ${sources} }`,
       destinations && `${ip} daddr { ${destinations} }`,
-      mark && nftMatchForMark(mark),
-      states && (states === 'DNAT' ? 'ct status dnat' : 'ct state related,established'),
+      mark && nftMatchForMark(...mark),
+      state && `ct ${state === 'DNAT' ? 'status' : 'state'} ${state.toLowerCase()}`,
+      isReply && 'ct direction reply',
       originals && `ct original ${ip} daddr != { ${originals} }`,
       verdict,
     ]
@@ -75,7 +87,7 @@ export function formatNftRules(
  * Returns the prefixes of one family, without IPv4-mapped and IPv4-compatible ones. No real packet has such an address,
  * and iptables prints it in a different notation, which would look like a changed rule.
  */
-export const prefixesForIptables = (prefixes: readonly Prefix[], wanted: Family): Prefix[] =>
+const prefixesForIptables = (prefixes: readonly Prefix[], wanted: Family): Prefix[] =>
   prefixes.filter(
     ({ family, first }) => family === wanted && !(family === 6 && first > 0n && first < 1n << 48n),
   )

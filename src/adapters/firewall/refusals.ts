@@ -50,7 +50,8 @@ function refusalsOf(
     return type === 'drop' ? by : undefined
   }
   let flows = [flow]
-  const isToHosts = need.kind === 'outgoing' && !need.group && !need.isInPool
+  const isToHosts =
+    need.kind === 'outgoing' && !need.group && !need.isInPool && !need.isToContainers
   if ((need.kind === 'port' || isToHosts) && uplink) {
     // The operator may have opened the port only for the cluster. Without peers, our own address stands for the LAN.
     const withPeer = (peer: Address) => ({ ...flow, [isToHosts ? 'to' : 'from']: peer })
@@ -111,6 +112,7 @@ export function flowsOf(
       if (!uplink || hook !== 'output') return []
       const { protocol, port, group, isInPool } = need
       const sent = { iif: '', protocol, port, destinationKind: 'any' } as const
+      if (need.isToContainers) return between('', bridge).map((flow) => ({ ...flow, ...sent }))
       if (isInPool)
         return pools.map((pool) => ({
           ...flowWithin(pool),

@@ -48,13 +48,21 @@ export function analyseFirewall(
   chainsByFamily: ChainsByFamily,
   request: FirewallSurveyRequest,
 ): FirewallSurveyFindings {
-  const { site, links, outer, relay, isAlone = false } = request
+  const { site, links, outer, relay, isAlone = false, remoteSubnets = [] } = request
   const { pools, subnets, bridge } = site
   let blockage: BlockingFirewallRule | undefined
   for (const pool of pools) {
     const chains = chainsByFamily.get(pool.family) ?? []
-    for (const link of links)
+    const own = subnets.find(({ family }) => family === pool.family)
+    const remotes = remoteSubnets.filter(({ family }) => family === pool.family)
+    for (const link of links) {
+      // A rule may name the other hosts' subnets, or exempt this host's, and so match only a part of the pool.
+      const byRemote = (own && link !== bridge ? remotes : []).map((remote) =>
+        findRuleBlockingForwarding(chains, { pool, own, remote, bridge, link }),
+      )
       blockage ??= findRuleBlockingForwarding(chains, { pool, bridge, link, isAlone })
+      if (byRemote.every(Boolean)) blockage ??= byRemote[0]
+    }
     const ofRelay =
       relay && findRuleBlockingForwarding(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
@@ -96,6 +104,8 @@ function findCertainRefusals(
 
 interface Passage {
   readonly pool: Prefix
+  readonly own?: Prefix | undefined
+  readonly remote?: Prefix
   readonly bridge: string
   readonly link: string
   readonly isAlone?: boolean
@@ -110,16 +120,16 @@ interface Passage {
  */
 export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],
-  { pool, bridge, link, isAlone }: Passage,
+  { pool, own = pool, remote = pool, bridge, link, isAlone }: Passage,
 ): BlockingFirewallRule | undefined {
-  const flow = { family: pool.family, from: pool, to: pool, isReply: false, mark: 'early' } as const
-  const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
+  const flow = { family: pool.family, isReply: false, mark: 'early' } as const
+  const verdictOf = (chain: BaseChain, links: typeof out) => {
     const tcp = evaluateChains([chain], { ...flow, ...links })
     const udp = evaluateChains([chain], { ...flow, ...links, protocol: 'udp' })
     return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
   }
-  const out = { iif: bridge, oif: link }
-  const back = { iif: link, oif: bridge }
+  const out = { from: own, to: remote, iif: bridge, oif: link }
+  const back = { from: remote, to: own, iif: link, oif: bridge }
   for (const whole of chains.filter(isOnForwardingPath)) {
     // Ignore the accept rules that Docker and the CNI `firewall` plugin add automatically. They would look like an
     // operator's allow-list, and make an accidental drop seem deliberate.

@@ -4,8 +4,9 @@ import { readProgramOutput } from '../../adapters/doctor/fact.ts'
 import {
   clearForwardingMarker,
   type ForwardPolicyRemoval,
-} from '../../adapters/firewall/forward-policy/forward-policy-installer.ts'
-import { findFirewallLeftovers, removeOwnFirewallRules } from '../../adapters/firewall/leftovers.ts'
+  findFirewallLeftovers,
+  removeOwnFirewallRules,
+} from '../../adapters/firewall/leftovers.ts'
 import type { Config } from '../../config/derived.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {

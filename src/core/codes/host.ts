@@ -158,7 +158,7 @@ export const hostEventDefinitions = {
   }),
   'firewall-failed': defineProblem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
-      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../reference/requirements.md#kernel-modules), or another program has locked a table that drops forwarded packets. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../reference/requirements.md#kernel-modules), or another program has locked a table that drops forwarded packets. Rules that exist stay in force. Without them containers may not reach the outside, or one another. While iptables cannot be read, `openForward` keeps all strangers out.',
     examples: [
       { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
       { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
@@ -170,7 +170,7 @@ export const hostEventDefinitions = {
         isProgramMissing
           ? (missingProgramAdvice[part] ?? installNftAdvice)
           : (adviceIfNftCrashed(error) ??
-              adviceForLegacyIptables(error) ??
+              adviceForRawSocket(error) ??
               adviceIfModulesMissing(error, consequencesByRuleGroup[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
@@ -243,7 +243,7 @@ export const hostEventDefinitions = {
   }),
   'outgoing-closed': defineProblem<{ ports: readonly string[]; rule: string } & FirewallCommands>({
     meaning:
-      "The host's firewall refuses the agent's own packets to other hosts, as after `ufw default deny outgoing`.",
+      "The host's firewall refuses the agent's own packets to other hosts, or its readiness checks of containers, as after `ufw default deny outgoing`.",
     examples: [
       {
         ports: ['outgoing TCP port 7871'],
@@ -257,7 +257,7 @@ export const hostEventDefinitions = {
         commandsOr(commands, 'remove that rule, or accept these ports before it'),
       ),
     check: '`ufw status verbose`; `nft list ruleset`',
-    fix: 'Run the commands in the message, or [`starling up --open-firewall`](../guides/firewall.md).',
+    fix: 'Run the commands in the message. For other hosts, [`starling up --open-firewall`](../guides/firewall.md) does that too.',
   }),
   'listed-dropped': defineProblem<{ rule: string } & FirewallCommands>({
     meaning:
@@ -377,13 +377,10 @@ const consequencesByRuleGroup: Readonly<Record<string, string>> = {
   dns: 'containers resolve no names',
 }
 
-/**
- * Returns advice for permission errors from iptables-legacy. That program needs a raw socket, which the agent's
- * service is not permitted to open.
- */
-const adviceForLegacyIptables = (error: string): string | undefined =>
-  /^ip6?tables.*Permission denied/.test(error)
-    ? 'iptables-legacy needs CAP_NET_RAW: run starling up again as you did to install, or give your own container --cap-add NET_RAW'
+/** iptables needs a raw socket for a rule with an ipset, and its legacy variant for all rules. */
+const adviceForRawSocket = (error: string): string | undefined =>
+  /^ip6?tables.*(Permission denied|socket to ipset)/.test(error)
+    ? 'iptables needs CAP_NET_RAW here: run starling up again as you did to install, or give your own unit or container that capability (--cap-add NET_RAW)'
     : undefined
 
 const installNftAdvice = 'apt-get install nftables brings nft, and the agent tries again'

@@ -1,7 +1,7 @@
 /** Checks whether other programs' firewall rules block our traffic, without changing them. */
 
 import type { Family } from '../ip/address.ts'
-import { type Prefix, prefix } from '../ip/prefix.ts'
+import { contains, type Prefix, prefix } from '../ip/prefix.ts'
 import {
   describeFirewallNeed,
   type FirewallNeed,
@@ -58,6 +58,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
    * Set by a feature that runs a server for containers on the gateway address.
    */
   inboundCheck: InboundFirewallCheck | undefined
+  /** The TCP ports at which the agent checks whether this host's containers are ready. */
+  checkedPorts: readonly number[] = []
   /** True if traffic between containers on this host's bridge passes through the host's firewall. */
   isBridgeFiltered = false
   filteringRules: readonly string[] = []
@@ -94,6 +96,9 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     const needs = [
       ...(this.#context.config.firewallNeeds ?? []),
       ...(this.inboundCheck?.furtherNeeds() ?? []),
+      ...this.checkedPorts.map(
+        (port): FirewallNeed => ({ kind: 'outgoing', protocol: 'tcp', port, isToContainers: true }),
+      ),
     ].filter((need) => need.kind !== 'dnat' || hasTable(need.table))
     const localState = [forwardingInterfaces, needs, subnets(), own.uplink, this.#networks()]
     const survey = this.#throttledCache({ localState, revision }, () =>
@@ -185,7 +190,10 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     const isAlone = reachablePrefixes.length === 0 && forwardingInterfaces.includes(bridge)
     if (isAlone && links.length === 0 && site.uplink)
       return { site, needs, outer, links: [site.uplink.name], isAlone }
-    return { site, needs, outer, links, ...(relay && { relay }) }
+    const remoteSubnets = site.pools.flatMap((pool) =>
+      reachablePrefixes.filter((each) => contains(pool, each)).slice(0, peersCheckedMax),
+    )
+    return { site, needs, outer, links, remoteSubnets, ...(relay && { relay }) }
   }
 
   #describeSite(): FirewallSite {

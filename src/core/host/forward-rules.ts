@@ -1,19 +1,28 @@
-/** Computes who belongs to the cluster and who else may call, for the rules of `openForward` and `allowFrom`. */
+/** Computes who belongs to the cluster and who else may call, for the rules of forwarded packets. */
 
-import { contains, excludePrefixes, outermostPrefixes } from '../ip/prefix.ts'
-import type { DesiredForwardRules } from '../kernel/resources.ts'
+import { isLinkLocal } from '../ip/address.ts'
+import {
+  contains,
+  excludePrefixes,
+  outermostPrefixes,
+  type Prefix,
+  singleAddressPrefix,
+} from '../ip/prefix.ts'
+import { type DesiredForwardRules, needsForwardRules } from '../kernel/resources.ts'
 import { areSeparatedByNat } from '../records/nat-sites.ts'
 import type { OwnRecord } from '../records/own-record.ts'
+import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps, firewallResource } from './firewall-resource.ts'
-import { sourcePrefixesOfClusterTraffic } from './forward-policy.ts'
+import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 import { relayInterfaceNameOf } from './tunnel-guard.ts'
 
 interface ForwardRulesDeps extends FirewallDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
+  readonly forwarding: IpForwardingResource
   mayHaveContainers(): boolean
 }
 
@@ -21,30 +30,45 @@ export function createForwardRulesResource(
   context: AgentContext,
   deps: ForwardRulesDeps,
 ): KernelResource<DesiredForwardRules | undefined> {
-  const { router, recheck, own, subnets, activeSubnets, extraPrefixes, mayHaveContainers } = deps
-  const { opensForwarding, allowFrom } = context.config.firewall ?? {}
+  const { router, recheck, own, forwarding, subnets, activeSubnets, extraPrefixes } = deps
+  const { bridge, firewall } = context.config
   const throttledCache = createThrottledCache<DesiredForwardRules>(context, recheck)
   const resource = firewallResource(context, 'opening', () => {
     const isPurged = router.mode === 'purged'
     // A purge must not open the remaining containers to strangers.
-    if (isPurged && !(allowFrom && mayHaveContainers())) return undefined
-    const opensBridge = opensForwarding && context.config.bridge !== ''
-    if (!opensBridge && !allowFrom && extraPrefixes().length === 0) return undefined
+    const allowFrom = isPurged && !deps.mayHaveContainers() ? undefined : firewall?.allowFrom
+    const announced = isPurged && !allowFrom ? [] : outermostPrefixes(extraPrefixes())
+    const opens =
+      firewall?.opensForwarding === true &&
+      !isPurged &&
+      (bridge !== '' || allowFrom !== undefined || announced.length > 0)
+    const forwards = forwarding.links !== undefined || subnets().length + announced.length > 0
+    const policy = forwards
+      ? { switchedOn: forwarding.switchedOn, hasTraffic: !isPurged }
+      : undefined
+    const settings = { opens, allowFrom, announced, policy }
+    const needsCluster = needsForwardRules(settings)
+    if (!needsCluster && !policy) return undefined
     const localState = [
+      settings,
       subnets(),
       activeSubnets(),
-      extraPrefixes(),
       context.isInSync,
-      isPurged,
       own.uplink.name,
       router.paths.ownUnderlay,
       router.host.routableAddresses(),
       router.forwardingInterfaces,
     ]
-    const revision = router.reachableRevision + router.nextHopsRevision
-    return throttledCache({ localState, revision }, () => computeForwardRules(context, deps))
+    const revision = needsCluster ? router.reachableRevision + router.nextHopsRevision : 0
+    return throttledCache({ localState, revision }, () => ({
+      ...settings,
+      ...describeHost(context, deps),
+      // Only the policy is left, so the steps of a purge need not rewrite anything.
+      ...(isPurged && !needsCluster && { subnets: [], activeSubnets: [], uplinks: [], links: [] }),
+      ...(needsCluster ? describeCluster(context, deps) : { remoteSubnets: [], cluster: [] }),
+    }))
   })
-  let withholdsAddresses = allowFrom !== undefined
+  let withholdsAddresses = firewall?.allowFrom !== undefined
   return {
     ...resource,
     get withholdsAddresses() {
@@ -53,33 +77,33 @@ export function createForwardRulesResource(
     handleOutcome(desired, outcome) {
       // Only a missing table leaves the containers open. Other failures concern the rules that accept.
       if (!outcome.isAbsent) withholdsAddresses = false
+      for (const family of outcome.dropPoliciesSet ?? [])
+        context.note({ code: 'forward-policy-set', family })
       resource.handleOutcome?.(desired, outcome)
+    },
+    problem(failure) {
+      const problem = resource.problem(failure)
+      // Without either setting, only the policy of FORWARD can fail.
+      const isOfPolicy = !firewall?.opensForwarding && !firewall?.allowFrom
+      return problem?.code === 'firewall-failed' && isOfPolicy
+        ? { ...problem, part: 'transit' }
+        : problem
     },
   }
 }
 
-function computeForwardRules(
+type ClusterAddresses = Pick<DesiredForwardRules, 'remoteSubnets' | 'cluster'>
+
+function describeHost(
   context: AgentContext,
-  { router, records, own, subnets, activeSubnets, extraPrefixes }: ForwardRulesDeps,
-): DesiredForwardRules {
-  const { self, firewall, bridge, pools } = context.config
-  const { ownUnderlay } = router.paths
-  const routed = [
-    ...router.reachablePrefixes,
-    ...(context.isInSync ? [] : router.installedPrefixes),
-  ]
-  // The private address of a host at another site may be a stranger's here.
-  const others = records
-    .records()
-    .filter(({ origin }) => origin !== self)
-    .filter((record) => !record.nat || (ownUnderlay && !areSeparatedByNat(ownUnderlay, record)))
+  { router, own, subnets, activeSubnets }: ForwardRulesDeps,
+): Omit<DesiredForwardRules, keyof ClusterAddresses | 'opens' | 'allowFrom' | 'announced'> {
+  const { bridge, pools } = context.config
   const uplinks = [
     own.uplink.name,
     ...router.forwardingInterfaces.filter((each) => each !== bridge),
   ]
   return {
-    opens: firewall?.opensForwarding === true && router.mode !== 'purged',
-    allowFrom: firewall?.allowFrom,
     bridge,
     relay: relayInterfaceNameOf(context),
     pools,
@@ -88,12 +112,39 @@ function computeForwardRules(
     ),
     subnets: outermostPrefixes(subnets()),
     activeSubnets: activeSubnets(),
-    announced: outermostPrefixes(extraPrefixes()),
-    remoteSubnets: outermostPrefixes(
-      routed.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
-    ),
-    cluster: sourcePrefixesOfClusterTraffic(routed, others),
     uplinks: [...new Set(uplinks)].filter((name) => name !== ''),
     links: router.host.namesOfAddressedLinks(),
   }
 }
+
+function describeCluster(
+  { config, isInSync }: AgentContext,
+  { router, records }: ForwardRulesDeps,
+): ClusterAddresses {
+  const { ownUnderlay } = router.paths
+  // The private address of a host at another site may be a stranger's here.
+  const others = records
+    .records()
+    .filter(({ origin }) => origin !== config.self)
+    .filter((record) => !record.nat || (ownUnderlay && !areSeparatedByNat(ownUnderlay, record)))
+  const routed = [...router.reachablePrefixes, ...(isInSync ? [] : router.installedPrefixes)]
+  return clusterAddressesOf(config.pools, routed, others)
+}
+
+/** The cluster's packets come from the routed prefixes, and from the other hosts' own addresses. */
+export const clusterAddressesOf = (
+  pools: DesiredForwardRules['pools'],
+  routed: readonly Prefix[],
+  others: readonly NodeRecord[],
+): ClusterAddresses => ({
+  remoteSubnets: outermostPrefixes(
+    routed.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
+  ),
+  cluster: outermostPrefixes([
+    ...routed,
+    ...others
+      .flatMap(({ nextHops, paths }) => [...nextHops, ...(paths?.alternates ?? [])])
+      .filter((address) => address.family === 4 || !isLinkLocal(address))
+      .map(singleAddressPrefix),
+  ]),
+})

@@ -16,7 +16,6 @@ import type { AgentEvent } from '../vocabulary/event.ts'
 import { BridgeResource } from './bridge-resource.ts'
 import { nftTableResource } from './firewall-resource.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
-import { createForwardPolicyResource } from './forward-policy.ts'
 import { createForwardRulesResource } from './forward-rules.ts'
 import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
@@ -91,10 +90,9 @@ export class HostResources {
       .map((table) => [table.name, nftTableResource(context, table, () => undefined)])
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
-      transit: createForwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: createMasqueradeResource(context, shared),
-      opening: createForwardRulesResource(context, shared),
+      opening: createForwardRulesResource(context, { ...shared, forwarding: this.#forwarding }),
       guard: createTunnelGuardResource(context, shared),
       tunnel: createTunnelResource(context, shared),
       killSwitch: createKillSwitchResource(context, shared),

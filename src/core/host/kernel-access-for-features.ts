@@ -96,6 +96,15 @@ export class KernelAccessForFeatures {
     this.#dataplane.resources.survey.inboundCheck = survey
   }
 
+  /** Checks whether the host's firewall lets the agent connect to these ports of its containers. */
+  surveyCheckedPorts(ports: readonly number[]): void {
+    const { survey } = this.#dataplane.resources
+    const sorted = [...new Set(ports)].sort((a, b) => a - b)
+    if (sorted.join() === survey.checkedPorts.join()) return
+    survey.checkedPorts = sorted
+    this.#dataplane.wake()
+  }
+
   /**
    * Reports traffic to these addresses that bypasses the host's chains. Replies cannot be seen, so the paths are checked
    * as often as paths with one-way traffic.

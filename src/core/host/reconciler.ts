@@ -11,12 +11,14 @@
  * unknown.
  */
 
-import type {
-  DesiredResources,
-  ResourceFailure,
-  ResourceName,
-  ResourceReconcileRequest,
-  ResourceReconcileResult,
+import {
+  type DesiredForwardRules,
+  type DesiredResources,
+  needsForwardRules,
+  type ResourceFailure,
+  type ResourceName,
+  type ResourceReconcileRequest,
+  type ResourceReconcileResult,
 } from '../kernel/resources.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { AgentContext } from '../step/agent-context.ts'
@@ -163,12 +165,14 @@ export class Reconciler {
   /** Called when another program has changed the firewall. */
   handleFirewallChange(): void {
     this.markDirty('survey')
-    this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
+    const isEnabled = ({ name, desired }: TrackedResource) =>
+      typeof desired === 'object' &&
+      (name !== 'opening' || needsForwardRules(desired as DesiredForwardRules))
+    if (this.#slot('opening').desired) this.markDirty('opening')
     // If any of our nftables tables is enabled, recheck them all. Even a disabled table needs a check, because the
     // other program may have recreated the table by restoring a saved ruleset.
-    if (rules.some(({ desired }) => typeof desired === 'object'))
-      for (const { name } of rules) this.markDirty(name)
+    if (rules.some(isEnabled)) for (const { name } of rules) this.markDirty(name)
   }
 
   /** Forces a rewrite of all our nftables tables, even those that appear to be up to date. Also ends every backoff. */

@@ -19,6 +19,8 @@ export type FirewallNeed =
       readonly port: number
       readonly group?: Address
       readonly isInPool?: true
+      /** Set for the readiness checks, which go to this host's containers instead. */
+      readonly isToContainers?: true
     }
   /**
    * TCP and UDP from the containers on `bridge` to starling's gateway address. `from` defaults to its subnet. If
@@ -77,7 +79,9 @@ export function describeFirewallNeed(need: FirewallNeed): string {
     case 'port':
       return `${need.protocol.toUpperCase()} port ${need.port}`
     case 'outgoing':
-      return `outgoing ${need.protocol.toUpperCase()} port ${need.port}`
+      return need.isToContainers
+        ? `the agent's readiness checks on TCP port ${need.port}`
+        : `outgoing ${need.protocol.toUpperCase()} port ${need.port}`
     case 'gateway-port':
       return `port ${need.port} from ${need.bridge || need.from?.text}`
     case 'listed':

@@ -13,8 +13,6 @@ export interface DesiredResources {
   readonly forwarding: DesiredForwardingState
   readonly opening: DesiredForwardRules | undefined
   readonly survey: FirewallSurveyRequest | undefined
-  /** The policy of FORWARD. Problems report the name of a resource, so this released name stays. */
-  readonly transit: DesiredForwardPolicy
   readonly tunnel: DesiredTunnelState | undefined
   readonly wireguard: DesiredWireguardState | undefined
 }
@@ -33,7 +31,7 @@ export type ResourceReconcileRequest<Names extends ResourceName = ResourceName> 
     }[Names]
   | TableRequest
 
-export type FirewallReconcileRequest = ResourceReconcileRequest<'opening' | 'survey' | 'transit'>
+export type FirewallReconcileRequest = ResourceReconcileRequest<'opening' | 'survey'>
 
 interface TableRequest extends ResourceRequest<string, unknown> {
   readonly table: NftTableDefinition
@@ -106,31 +104,6 @@ export interface DesiredForwardingState {
   readonly links: readonly string[]
 }
 
-/**
- * Restricts forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without
- * starling.
- */
-export interface DesiredForwardPolicy {
-  readonly pools: readonly Prefix[]
-  /** The IP versions for which the agent has enabled IP forwarding since it last started. */
-  readonly switchedOn: readonly (4 | 6)[]
-  /** The cluster traffic that this host forwards, or undefined if there is none. */
-  readonly traffic: ForwardedClusterTraffic | undefined
-  /** The names of the host's interfaces that have an address. A new one may be a bridge with guests. */
-  readonly links?: readonly string[]
-}
-
-/** The packets that this host forwards for the cluster. */
-export interface ForwardedClusterTraffic {
-  readonly bridge: string
-  /** The WireGuard device, if this host relays traffic for other nodes. */
-  readonly relay: string | undefined
-  readonly subnets: readonly Prefix[]
-  readonly announced: readonly Prefix[]
-  /** The other nodes' prefixes. Traffic from these prefixes may reach the networks in `announced`. */
-  readonly cluster: readonly Prefix[]
-}
-
 export interface DesiredTunnelState {
   readonly port: number
   readonly mtu: number
@@ -167,6 +140,8 @@ export interface FirewallSurveyRequest {
   /** The interfaces that carry the bridge's packets to other hosts. While there are none, the uplink. */
   readonly links: readonly string[]
   readonly isAlone?: boolean
+  /** The subnets of some other hosts. */
+  readonly remoteSubnets?: readonly Prefix[]
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly TunnelPortAndFamily[]
@@ -228,4 +203,22 @@ export interface DesiredForwardRules {
   readonly uplinks: readonly string[]
   /** The interfaces that have an address. */
   readonly links: readonly string[]
+  /** Absent until the host has something to forward. The policy of FORWARD and its exemptions then stay as they are. */
+  readonly policy?: DesiredForwardPolicy | undefined
 }
+
+/** Limits forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without starling. */
+interface DesiredForwardPolicy {
+  /** The families for which the agent has enabled IP forwarding since it last started. */
+  readonly switchedOn: readonly (4 | 6)[]
+  /** False if the cluster's packets need no exemption from the policy, as after a purge. */
+  readonly hasTraffic: boolean
+}
+
+/** False if only the policy of FORWARD is left to look after. */
+export const needsForwardRules = ({
+  opens,
+  allowFrom,
+  announced,
+}: Pick<DesiredForwardRules, 'opens' | 'allowFrom' | 'announced'>): boolean =>
+  opens || allowFrom !== undefined || announced.length > 0

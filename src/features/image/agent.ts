@@ -1,6 +1,7 @@
 /** Does for the agent's container what the package's files do on a host. */
 
 import { readFile } from 'node:fs/promises'
+import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { kernelSysctls } from '../../adapters/netlink/forwarding.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
@@ -13,9 +14,13 @@ const packageSysctlFile = '/deploy/systemd/50-starling.conf'
 
 export async function prepare({ config }: LoadedConfig): Promise<undefined> {
   if (!(await isIpv6ForwardingHeld())) return
-  const { installForwardPolicy } = await import('../../cli/limit-forwarding.ts')
+  const { installForwardRules } = await import('../../cli/limit-forwarding.ts')
   // The agent repeats this step, and reports a failure.
-  await installForwardPolicy(config).catch(() => undefined)
+  await installForwardRules(config, {
+    ownTables: listOwnNftTables([]),
+    isGuess: true,
+    expectsDocker: false,
+  }).catch(() => undefined)
   await releaseIpv6Forwarding()
 }
 

@@ -73,6 +73,13 @@ export interface StatusResponse {
   readonly staged: readonly string[]
   readonly filteringRules: readonly string[]
   readonly lockedOut: readonly LockedOutNodeInfo[]
+  readonly strangers: StrangersInfo | null
+}
+
+export interface StrangersInfo {
+  readonly allowFrom: readonly string[]
+  readonly refused: readonly string[]
+  readonly unrouted: readonly string[]
 }
 
 export interface LockedOutNodeInfo {

@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
+import { shortcutRule } from '../../../src/adapters/firewall/forward-rules/own-chains.ts'
 import { chainOfPolicy } from '../../../src/adapters/firewall/frontends/firewalld.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import { ManagedNftTable } from '../../../src/adapters/firewall/managed-nft-table.ts'
@@ -437,7 +438,10 @@ function rule(): void {
     assert.equal(
       sh('iptables-nft -S STARLING'),
       `-N STARLING
+-A STARLING -m connmark --mark 0x83000000/0xff000000 -j ACCEPT
 -A STARLING -m mark --mark 0x53000000/0xff000000 -j ACCEPT
+-A STARLING -o starling0 -m conntrack --ctdir REPLY -j ACCEPT
+-A STARLING -o starling0 -m conntrack --ctstate RELATED -j ACCEPT
 `,
     )
     const written = sh('nft -a list ruleset')
@@ -487,11 +491,15 @@ function rule(): void {
     assert.deepEqual(await configure(opening(4)), fine)
     assert.equal(
       sh('iptables-nft -S DOCKER-USER'),
-      `-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER ${jump}\n-A DOCKER-USER -j RETURN\n`,
+      `-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER ${shortcutRule}\n-A DOCKER-USER ${jump}\n-A DOCKER-USER -j RETURN\n`,
     )
     assert.equal(forward(), `-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n${late}`)
+    await firewall.stop()
+    assert.doesNotMatch(sh('iptables-nft -S DOCKER-USER'), /connmark/, 'earlier versions lack that')
+    firewall = started()
+    await configure(opening(4))
     await configure(nothing)
-    assert.doesNotMatch(sh('iptables-nft -S'), /starling/i)
+    assert.doesNotMatch(sh('iptables-nft -S'), /starling|connmark/i)
   })
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
@@ -508,7 +516,7 @@ function rule(): void {
         return ['DOCKER-USER', 'FORWARD'].map((chain) =>
           sh(`${program} -S ${chain}`)
             .match(/(?<=-j )\S+/g)
-            ?.filter((target) => !target.endsWith('-LATE'))
+            ?.filter((target) => !target.endsWith('-LATE') && target !== 'ACCEPT')
             .join(' '),
         )
       }
@@ -572,7 +580,7 @@ function rule(): void {
     for (const place of ['ip filter forward', 'inet wall f']) {
       assert.match(sh(`nft list chain ${place}`), /policy [a-z]+;\n\s+jump starling-opening\n/)
     }
-    assert.match(opened, /chain starling-opening {\n\s+meta mark .* accept\n\s+}/)
+    assert.match(opened, /chain starling-opening {\n\s+ct mark .* accept\n\s+meta mark .* accept\n/)
     assert.doesNotMatch(sh('nft list table inet calm'), /starling/)
     const written = sh('nft -a list ruleset')
     assert.deepEqual(await configure(opening(4, 6)), fine)

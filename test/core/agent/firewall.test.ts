@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { needsForwardRules } from '../../../src/core/kernel/resources.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { FirewallConfig } from '../../../src/core/vocabulary/config.ts'
@@ -65,7 +66,7 @@ describe('a firewall that is not configured', () => {
     cluster.advance(100_000)
     for (const table of [masqueradeTable, tunnelGuardTable])
       assert.deepEqual(first.desiredStates<unknown>(table), [undefined])
-    assert.deepEqual(first.desiredStates('opening'), [undefined])
+    assert.ok(first.desiredStates('opening').every((each) => !each || !needsForwardRules(each)))
   })
 })
 
@@ -296,26 +297,23 @@ describe('opening the firewall', () => {
       bridge: '',
       firewall: opening,
     })
-    assert.equal(wantedBy(first).opening, undefined)
+    assert.partialDeepStrictEqual(wantedBy(first).opening, { opens: false, cluster: [] })
   })
 })
 
 describe("the exemptions from Docker's policy", () => {
-  const clusterOf = (host: TestHost) =>
-    host
-      .desiredStates('transit')
-      .at(-1)
-      ?.traffic?.cluster.map(({ text }) => text)
+  const clusterOf = (host: TestHost) => wantedBy(host).opening?.cluster.map(({ text }) => text)
 
   it('follow the other nodes only on a host that announces a prefix', () => {
     const { cluster, first, second } = pair({ announce: [parsePrefixOrThrow('192.168.1.0/24')] })
     assert.deepEqual(clusterOf(second), [])
-    assert.match(`${clusterOf(first)}`, /^10\.[\d.]+\/32,172\.16\.0\.0\/12$/)
+    assert.match(`${clusterOf(first)}`, /^10\.[\d.]+\/32,172\.16\.4\.0\/22$/)
     second.command({ type: 'announce', prefix: parsePrefixOrThrow('192.168.7.0/24') })
     cluster.advance(2_000)
     assert.equal(clusterOf(first)?.at(-1), '192.168.7.0/24')
     first.command({ type: 'purge' })
     cluster.advance(1_000)
-    assert.equal(clusterOf(first), undefined)
+    assert.deepEqual(clusterOf(first), [])
+    assert.equal(wantedBy(first).opening?.policy?.hasTraffic, false)
   })
 })

@@ -3,6 +3,7 @@
 import type { Family } from '../../../core/ip/address.ts'
 import { isDockersForwardRule, isJumpToDocker } from '../docker/bridges.ts'
 import { evaluateIgnoringUnknownRules, sampleFlowOfStranger } from '../evaluate-chains.ts'
+import { targetOf } from '../forward-rules/own-chains.ts'
 import { doesUfwDenyRouting } from '../frontends/ufw.ts'
 import { parseIptablesChains } from '../iptables-chains.ts'
 import { type IptablesTable, parseIptablesTable } from '../iptables-variants.ts'
@@ -35,7 +36,7 @@ export function findOperatorsAcceptRules(
   const reached = new Set(roots)
   for (const chain of reached) {
     for (const rule of filter.rules.get(chain) ?? []) {
-      const [, target = ''] = /-[jg] (\S+)$/.exec(rule) ?? []
+      const target = targetOf(rule)
       if (isJumpToDocker(rule) || (chain === 'FORWARD' && isDockers(rule))) continue
       if (rulesOfGuests.test(rule)) continue
       if (target === 'ACCEPT') found.push(rule)

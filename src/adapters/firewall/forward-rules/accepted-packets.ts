@@ -1,54 +1,70 @@
 /** Describes the packets that starling's rules in other programs' chains accept, for iptables and nftables alike. */
 
 import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
+import type { ForwardMark } from '../../../core/kernel/tables/forward-marks.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
 import type { PacketMatch } from '../packet-match.ts'
 
 export interface AcceptedPackets {
   /** Accepted ahead of the operator's rules. */
   readonly early: readonly PacketMatch[]
-  /** Accepted before a blanket refusal. */
+  /** Accepted before a blanket refusal. So are the containers' own packets, as far as way-out.ts allows. */
   readonly late: readonly PacketMatch[]
   /** The late packets to this host's containers. */
   readonly published: readonly PacketMatch[]
+  /** The early and late packets that may neither come from a container of this host nor go to one. */
+  readonly passing: readonly PacketMatch[]
 }
 
 /** Without marks, the matches spell out what starling's table would have marked. */
 export function listAcceptedPackets(state: ForwardTableState): AcceptedPackets {
-  const { relay, cluster, announced, remoteSubnets, poolRanges, allowFrom = [] } = state
+  const {
+    relay,
+    cluster,
+    announced,
+    remoteSubnets,
+    poolRanges,
+    markCarrier,
+    allowFrom = [],
+  } = state
   const { inbound, outbound } = containerMatchesOf(state)
-  if (state.usesMarks)
-    return {
-      early: [{ mark: 'early' }],
-      late: [outbound, { mark: 'late' }],
-      published: [{ ...inbound, mark: 'late' }],
-    }
-  const states = 'RELATED,ESTABLISHED'
+  // A packet without a connection carries its mark itself.
+  const marked = (mark: ForwardMark): PacketMatch[] | undefined =>
+    markCarrier &&
+    [...new Set([markCarrier, 'packet'] as const)].map((carrier) => ({ mark: [mark, carrier] }))
+  const relayed = relay ? [{ iif: relay, oif: relay }] : []
+  const earlyPassing = marked('early') ?? [
+    { from: allowFrom, to: remoteSubnets },
+    { from: remoteSubnets, to: allowFrom, isReply: true },
+  ]
+  const latePassing = marked('late') ?? [
+    { from: announced, to: cluster },
+    { from: cluster, to: announced },
+  ]
+  const ofContainers: PacketMatch[] = [
+    { ...inbound, ...outbound },
+    { ...outbound, to: cluster },
+    { ...inbound, from: cluster },
+    ...[announced, allowFrom].flatMap((callers): PacketMatch[] => [
+      { ...inbound, from: callers },
+      { ...outbound, to: callers, isReply: true },
+    ]),
+  ]
   const published: PacketMatch[] = [
-    { ...inbound, states: 'DNAT', notOriginallyTo: poolRanges },
-    ...state.runtimeBridges.map((iif) => ({ ...inbound, iif, states: 'DNAT' }) as const),
+    { ...inbound, state: 'ESTABLISHED' },
+    { ...inbound, state: 'DNAT', notOriginallyTo: poolRanges },
+    ...state.runtimeBridges.map((iif) => ({ ...inbound, iif, state: 'DNAT' }) as const),
   ]
   return {
     early: [
-      { ...inbound, states },
-      { ...inbound, ...outbound },
-      ...(relay ? [{ iif: relay, oif: relay }] : []),
-      { ...outbound, to: cluster },
-      { ...inbound, from: cluster },
-      ...[announced, allowFrom].flatMap((callers): PacketMatch[] => [
-        { ...inbound, from: callers },
-        { ...outbound, to: callers, states },
-      ]),
-      { from: allowFrom, to: remoteSubnets },
-      { from: remoteSubnets, to: allowFrom, states },
+      ...earlyPassing,
+      { ...inbound, isReply: true },
+      { ...inbound, state: 'RELATED' },
+      ...(markCarrier ? [] : [...relayed, ...ofContainers]),
     ],
-    late: [
-      outbound,
-      ...published,
-      { from: announced, to: cluster },
-      { from: cluster, to: announced },
-    ],
+    late: [...published, ...latePassing],
     published,
+    passing: [...earlyPassing, ...latePassing, ...relayed],
   }
 }
 

@@ -1,22 +1,29 @@
 /**
- * Implements the settings `openForward` and `allowFrom`: reads the host's firewall once, plans, and writes the
- * differences. starling's own table is written first and removed last, because it closes what the other rules open.
+ * Maintains the rules for forwarded packets and the policy of FORWARD: reads the host's firewall once, plans, and writes
+ * the differences. starling's own table is written first and removed last, because it closes what the other rules open.
  */
 
-import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
-import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
-import type { NftTableDefinition } from '../../../core/kernel/tables/table.ts'
+import type { Family } from '../../../core/ip/address.ts'
+import { type DesiredForwardRules, needsForwardRules } from '../../../core/kernel/resources.ts'
+import { type ForwardTableState, forwardTable } from '../../../core/kernel/tables/forward.ts'
+import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
 import type { NftChange } from '../../../ports/nftables.ts'
+import {
+  findUnrecordedChanges,
+  readSavedForwardingChange,
+  recordForwardingChange,
+  recordThatGuestsCameFirst,
+  switchForwardingOff,
+} from '../forward-policy/forwarding-change.ts'
+import { isDockerPossiblyRunning } from '../forward-policy/host-settings.ts'
+import type { PolicyScope } from '../forward-policy/policy-facts.ts'
 import { TableMissingError, type TableWriteOutcome } from '../managed-nft-table.ts'
 import { firewalldTableName } from '../nft-chains.ts'
 import { type FirewallCommandRunner, ProgramError, runProgram } from '../program.ts'
 import { assumeStrictestLimits } from './firewalld-limits.ts'
-import { findJumpsInIptables, iptablesScriptFor } from './iptables-script.ts'
-import { findJumpsInNftTable, hasShapeOf, nftScriptFor } from './nft-script.ts'
-import { isManagedThroughNft, noChains, type OwnChains, type Place } from './own-chains.ts'
-import { planFilterTable, planRawTable } from './plan-iptables.ts'
-import { planNftTable } from './plan-nftables.ts'
+import { noChains, type OwnChains, shortcutRule } from './own-chains.ts'
+import { planChanges, type TableChange } from './plan.ts'
 import { planTable } from './plan-table.ts'
 import { type FirewallSnapshot, namingTable, readFirewallSnapshot } from './snapshot.ts'
 
@@ -26,65 +33,108 @@ export interface ForwardRuleInstallerOptions {
   /** Writes starling's own table, or removes it. */
   writeTable(state: ForwardTableState | undefined): Promise<TableWriteOutcome | undefined>
   readonly write?: FirewallCommandRunner
-}
-
-/** The change to one table of another program. */
-interface TableChange {
-  readonly key: string
-  readonly wanted: OwnChains
-  readonly existing: readonly Place[]
-  /** Undefined if the table is up to date. */
-  readonly apply: (() => Promise<unknown>) | undefined
+  readonly isDryRun?: boolean
+  /** True if dockerd is about to start. */
+  readonly expectsDocker?: boolean | undefined
+  /** True if the desired rules are a guess, which only serves to set the policy. */
+  readonly isGuess?: boolean | undefined
 }
 
 export class ForwardRuleInstaller {
-  readonly #options: Required<ForwardRuleInstallerOptions>
-  /** The chains and jumps that the last run left in each table. */
+  readonly #options: ForwardRuleInstallerOptions
   #written: ReadonlyMap<string, OwnChains> = new Map()
   #state: ForwardTableState | undefined
+  /** True at first, because an earlier run may have left the pass chain behind. */
+  #mayHavePassChain = true
+  #lacksConnmarkModule = false
+  /** The families in which the policy has been set to DROP, for the caller to take and report. */
+  readonly dropPoliciesSet: Family[] = []
 
   constructor(options: ForwardRuleInstallerOptions) {
-    this.#options = { write: runProgram, ...options }
+    this.#options = options
+  }
+
+  /** False if the firewall need not even be read. */
+  hasWork(desired: DesiredForwardRules): boolean {
+    return this.#scopeOfPolicy(desired) !== undefined || needsForwardRules(desired)
   }
 
   /** If one step fails, the others still run before the call rejects with a ProgramError or a TableMissingError. */
   async reconcile(desired: DesiredForwardRules): Promise<TableWriteOutcome> {
-    const { writeTable } = this.#options
-    const snapshot = await readFirewallSnapshot({ ...this.#options, desired })
+    const { name, writeTable, isGuess } = this.#options
+    const policy = this.#scopeOfPolicy(desired)
+    const snapshot = await readFirewallSnapshot({ ...this.#options, desired, policy })
     const state = this.#planTable(desired, snapshot)
-    const failures: unknown[] = [...snapshot.failures]
-    let changes = this.#planChanges(snapshot, state)
+    const failures: unknown[] = []
+    const plan = (each: ForwardTableState) =>
+      planChanges({ name, snapshot, state: each, written: this.#written, isGuess })
+    let changes = plan(state)
     const closes = Boolean(state.allowFrom ?? state.docker ?? state.firewalld)
     const needsTable =
-      closes ||
-      isIncomplete(snapshot) ||
-      changes.some(({ wanted }) => wanted.jumps.length > 0) ||
-      (state.announced.length > 0 && mayGetDropPolicy(snapshot))
-    let ofTable: TableWriteOutcome | undefined
+      !isGuess &&
+      needsForwardRules(desired) &&
+      (closes ||
+        isIncomplete(snapshot) ||
+        changes.some(({ wanted }) => wanted.jumps.length > 0) ||
+        (state.announced.length > 0 && mayGetDropPolicy(snapshot)))
+    // Before a table stops marking packets, the other chains must accept the marks of connections.
+    const areChainsFirst =
+      state.markCarrier === 'connection' &&
+      snapshot.hasNftChain(`inet ${name}${forwardTable.suffix}`, 'unmark')
+    const outcomes: (TableWriteOutcome | undefined)[] = []
+    if (areChainsFirst) outcomes.push(...(await this.#apply(changes, failures)))
     try {
-      if (needsTable) ofTable = await writeTable(state)
+      if (needsTable && !this.#isOutdated(state)) outcomes.push(await writeTable(state))
     } catch (thrown) {
-      if (closes || snapshot.hasNft) failures.unshift(asMissingTable(thrown, state))
-      changes = this.#planChanges(snapshot, { ...state, usesMarks: false })
+      if (closes || snapshot.hasNft) failures.unshift(asMissingTable(thrown, desired))
+      changes = plan({ ...state, markCarrier: undefined })
     }
-    const outcomes = [ofTable, ...(await this.#apply(changes, failures))]
-    if (!needsTable && failures.length === 0) await writeTable(undefined)
-    if (!snapshot.hasNft && snapshot.iptables.length === 0)
-      failures.push(new ProgramError('the program iptables is not there', true))
+    if (!areChainsFirst) outcomes.push(...(await this.#apply(changes, failures)))
+    if (
+      this.#isOutdated(state) ||
+      (failures.length === 0 && changes.some((each) => each.needsSecondRound))
+    )
+      outcomes.push(await this.reconcile(desired))
+    if (!isGuess && !needsTable && failures.length === 0) await writeTable(undefined)
+    if (policy) this.#mayHavePassChain = changes.some((each) => each.policy?.pass?.jumps.length)
+    if (snapshot.policy?.didGuestsComeFirst && !this.#options.isDryRun) recordThatGuestsCameFirst()
     // Without either setting, the table only shortens the rules for announced prefixes, which work without it.
-    if (failures.length > 0 && (state.opens || state.allowFrom)) throw failures[0]
+    if (state.opens || state.allowFrom) throwFirst([...failures, ...failuresToReadRules(snapshot)])
+    throwFirst(failuresOfPolicy(snapshot, failures))
     return (['restored', 'written'] as const).find((each) => outcomes.includes(each)) ?? 'as it was'
   }
 
-  /** Removes all rules. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError on failure. */
-  async remove(): Promise<void> {
-    const snapshot = await readFirewallSnapshot({ ...this.#options, desired: undefined })
+  /**
+   * Removes all rules, and with `undoesPolicy` our changes to the policy, which it returns. Does nothing if neither
+   * iptables nor nft is installed. Rejects with a ProgramError on failure.
+   */
+  async remove({ undoesPolicy = false } = {}): Promise<NonNullable<TableChange['policy']>[]> {
+    const { name } = this.#options
+    const policy = undoesPolicy
+      ? { markers: readMarkers(), expectsDocker: false, bridge: '' }
+      : undefined
+    const snapshot = await readFirewallSnapshot({ ...this.#options, desired: undefined, policy })
     const failures: unknown[] = []
+    const changes = planChanges({ name, snapshot, state: undefined, written: this.#written })
     this.#state = undefined
-    await this.#apply(this.#planChanges(snapshot), failures)
-    if (failures.length > 0) throw failures[0]
+    for (const each of changes) if (each.policy?.switchesForwardingOff) switchForwardingOff(6)
+    await this.#apply(changes, failures)
+    throwFirst(failures)
     await this.#options.writeTable(undefined)
-    if (snapshot.failures.length > 0) throw snapshot.failures[0]
+    throwFirst(undoesPolicy ? failuresOfPolicy(snapshot, []) : snapshot.failures)
+    return changes.flatMap((each) => each.policy ?? [])
+  }
+
+  /** The next agent may be a version that would take the shortcut for a rule of the operator. */
+  async removeShortcuts(): Promise<void> {
+    const { write = runProgram } = this.#options
+    for (const [key, { jumps }] of this.#written)
+      if (jumps.some(({ rule }) => rule === shortcutRule))
+        // The command fails if another program has removed the rule.
+        await write(
+          [key.replace(/ .*/, '-restore'), '--noflush', '-w', '5'],
+          `*filter\n-D DOCKER-USER ${shortcutRule}\nCOMMIT\n`,
+        ).catch(() => undefined)
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */
@@ -96,80 +146,102 @@ export class ForwardRuleInstaller {
     )
   }
 
+  /** Records that starling switches forwarding on. Returns undefined if the policy needs no attention. */
+  #scopeOfPolicy(desired: DesiredForwardRules): PolicyScope | undefined {
+    const { isDryRun, expectsDocker = false } = this.#options
+    if (!desired.policy) return undefined
+    const unrecorded = findUnrecordedChanges(desired)
+    // Where sysctls are read-only, no marker appears, and the policy is left alone.
+    for (const family of isDryRun ? [] : unrecorded) recordForwardingChange(family, 'switched-on')
+    const markers = readMarkers()
+    for (const family of isDryRun ? unrecorded : []) markers[family] = 'switched-on'
+    const has = (marker: string) => markers[4] === marker || markers[6] === marker
+    const isNearDocker = expectsDocker || isDockerPossiblyRunning()
+    const isNeeded =
+      has('limited') || (isNearDocker && (has('switched-on') || this.#mayHavePassChain))
+    return isNeeded ? { markers, expectsDocker, bridge: desired.bridge } : undefined
+  }
+
   #planTable(desired: DesiredForwardRules, snapshot: FirewallSnapshot): ForwardTableState {
     const planned = planTable(desired, snapshot)
     // Rules that we could not read may still be there, and those of a firewalld that reloads will be back in a moment.
     const isPartial =
       isIncomplete(snapshot) || snapshot.nftTables.has(`inet ${firewalldTableName}_policy_drop`)
     const before = isPartial ? this.#state : undefined
-    this.#state = {
-      ...planned,
-      docker: planned.docker ?? before?.docker,
-      firewalld:
-        before?.firewalld?.admitsAnybody && !planned.firewalld?.admitsAnybody
-          ? before.firewalld
-          : (planned.firewalld ?? before?.firewalld ?? assumeStrictestLimits(desired, snapshot)),
-    }
+    const firewalld =
+      before?.firewalld?.admitsAnybody && !planned.firewalld?.admitsAnybody
+        ? before.firewalld
+        : (planned.firewalld ?? before?.firewalld ?? assumeStrictestLimits(desired, snapshot))
+    // A connection has one mark, which is left to the agent with the default protocol number.
+    const needsPacketMarks =
+      firewalld?.acceptsStandIns ||
+      this.#lacksConnmarkModule ||
+      this.#options.name !== 'starling' ||
+      snapshot.isIptablesUnreadable
+    const markCarrier = planned.markCarrier && (needsPacketMarks ? 'packet' : planned.markCarrier)
+    this.#state = { ...planned, docker: planned.docker ?? before?.docker, firewalld, markCarrier }
     return this.#state
   }
 
-  /** Without `state`, the changes remove our chains. */
-  #planChanges(snapshot: FirewallSnapshot, state?: ForwardTableState): TableChange[] {
-    const { name, write } = this.#options
-    const inIptables = snapshot.iptables.flatMap((variant) =>
-      (['filter', 'raw'] as const).map((table): TableChange => {
-        const forwarding = snapshot.forwarding[variant.family]
-        const planner = table === 'filter' ? planFilterTable : planRawTable
-        const wanted = state ? planner({ state, name, variant, forwarding }) : noChains
-        const lines = iptablesScriptFor(variant[table], name, wanted)
-        const input = [`*${table}`, ...lines, 'COMMIT', ''].join('\n')
-        const apply = () => write([`${variant.program}-restore`, '--noflush', '-w', '5'], input)
-        return {
-          key: `${variant.program} ${table}`,
-          wanted,
-          existing: findJumpsInIptables(variant[table], name),
-          apply: lines.length > 0 ? apply : undefined,
-        }
-      }),
-    )
-    const inNftables = [...snapshot.nftTables].map(([tableName, table]): TableChange => {
-      const isManaged = snapshot.managedByIptables.has(tableName)
-      const isOurs = (chain: string) => isManagedThroughNft(name, chain, { isManaged })
-      const opened = { tableName, table, isOurs }
-      const wanted = state ? planNftTable({ state, name, tableName, table }) : noChains
-      const isUpToDate =
-        hasShapeOf(opened, wanted) &&
-        (wanted.jumps.length === 0 || textOf(wanted) === textOf(this.#written.get(tableName)))
-      const apply = () =>
-        write(['nft', '-f', '-'], nftScriptFor(opened, wanted).join('\n')).catch((thrown) => {
-          throw namingTable(tableName, thrown)
-        })
-      return {
-        key: tableName,
-        wanted,
-        existing: findJumpsInNftTable(opened),
-        apply: isUpToDate ? undefined : apply,
-      }
-    })
-    return [...inIptables, ...inNftables]
+  #isOutdated({ markCarrier }: ForwardTableState): boolean {
+    return markCarrier === 'connection' && this.#lacksConnmarkModule
   }
 
   async #apply(changes: readonly TableChange[], failures: unknown[]): Promise<TableWriteOutcome[]> {
+    const { write = runProgram, isDryRun } = this.#options
     const outcomes: TableWriteOutcome[] = []
     const written = new Map<string, OwnChains>()
-    for (const { key, wanted, existing, apply } of changes) {
-      written.set(key, wanted)
-      if (!apply) continue
+    for (const { key, wanted, existingJumps, command, script, policy } of changes) {
       const expected = Math.min(wanted.jumps.length, this.#written.get(key)?.jumps.length ?? 0)
-      outcomes.push(existing.length < expected ? 'restored' : 'written')
-      await apply().catch((thrown) => {
+      try {
+        if (script) await write(command, script)
+        if (script) outcomes.push(existingJumps < expected ? 'restored' : 'written')
+        written.set(key, wanted)
+        if (policy?.policy === 'DROP') this.dropPoliciesSet.push(policy.family)
+        // After a removal the marker stays, so that the next agent sets the policy again.
+        if (policy?.marker && policy.marker !== 'none' && !isDryRun)
+          recordForwardingChange(policy.family, policy.marker)
+      } catch (thrown) {
         written.set(key, noChains)
-        failures.push(thrown)
-      })
+        this.#lacksConnmarkModule ||= /Extension connmark|match .connmark/.test(
+          errorMessageOf(thrown),
+        )
+        failures.push(command[0] === 'nft' ? namingTable(key, thrown) : thrown)
+      }
     }
     this.#written = written
     return outcomes
   }
+}
+
+const readMarkers = () => ({ 4: readSavedForwardingChange(4), 6: readSavedForwardingChange(6) })
+
+function throwFirst(failures: readonly unknown[]): void {
+  if (failures.length > 0) throw failures[0]
+}
+
+const failuresToReadRules = ({
+  failures,
+  hasNft,
+  iptables,
+}: FirewallSnapshot): readonly unknown[] =>
+  hasNft || iptables.length > 0
+    ? failures
+    : [...failures, new ProgramError('the program iptables is not there', true)]
+
+/** A host without a working iptables has no pass chain to remove, so failures count only if a policy is at stake. */
+function failuresOfPolicy(
+  snapshot: FirewallSnapshot,
+  ofWrites: readonly unknown[],
+): readonly unknown[] {
+  const { policy, failures } = snapshot
+  const atStake = families.filter((v) =>
+    ['limited', 'switched-on'].includes(policy?.markers[v] ?? ''),
+  )
+  if (!policy || atStake.length === 0) return []
+  if (atStake.every((v) => policy.variants.some(({ family }) => family === v))) return ofWrites
+  const incompatible = 'iptables cannot read the table filter, which has rules made by nft'
+  return policy.hasIncompatibleFilter ? [new ProgramError(incompatible)] : failures
 }
 
 /** True if the host may have rules that the snapshot lacks. */
@@ -181,8 +253,5 @@ const mayGetDropPolicy = ({ forwarding }: FirewallSnapshot): boolean =>
   Object.values(forwarding).some((change) => change === 'limited' || change === 'switched-on')
 
 /** With `allowFrom`, containers wait for the table, so a failed write must not pass for a lesser fault. */
-const asMissingTable = (thrown: unknown, { allowFrom }: ForwardTableState): unknown =>
+const asMissingTable = (thrown: unknown, { allowFrom }: DesiredForwardRules): unknown =>
   allowFrom ? new TableMissingError(errorMessageOf(thrown), { cause: thrown }) : thrown
-
-const textOf = ({ chains, jumps }: OwnChains = noChains): string =>
-  [...chains.values(), jumps.map(({ rule }) => rule)].join()

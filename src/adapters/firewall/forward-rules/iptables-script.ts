@@ -1,34 +1,41 @@
 /** Computes the changes that give a table of iptables the planned chains of starling. */
 
 import type { IptablesTable } from '../iptables-variants.ts'
-import {
-  isChainOfAnyAgent,
-  isIptablesChainOf,
-  type Jump,
-  type OwnChains,
-  targetOf,
-} from './own-chains.ts'
+import { isChainOfAnyAgent, type Jump, type OwnChains, targetOf } from './own-chains.ts'
+
+type IsOurs = (chain: string) => boolean
 
 /** Returns the lines for `iptables-restore --noflush`. Empty if nothing has to change. */
-export function iptablesScriptFor(table: IptablesTable, name: string, wanted: OwnChains): string[] {
+export function iptablesScriptFor(
+  table: IptablesTable,
+  isOurs: IsOurs,
+  wanted: OwnChains,
+): string[] {
   const outdated = [...wanted.chains].filter(
     ([chain, rules]) =>
       !table.chains.has(chain) || rulesIn(table, chain).join('\n') !== rules.join('\n'),
   )
   const obsolete = [...table.chains.keys()].filter(
-    (chain) => isIptablesChainOf(name, chain) && !wanted.chains.has(chain),
+    (chain) => isOurs(chain) && !wanted.chains.has(chain),
   )
-  const existing = findJumpsInIptables(table, name)
+  const existing = findJumpsInIptables(table, isOurs)
   const keyOf = (jumps: readonly Jump[]) =>
     jumps
-      .map(({ chain, index, rule }) => `${chain} ${index} ${rule}`)
+      .map(
+        ({ chain, index, rule }) =>
+          `${chain} ${Math.min(index, foreignRulesIn(table, chain).length)} ${rule}`,
+      )
       .sort()
       .join('\n')
   // Insert from the bottom up, because each insertion renumbers the rules below it.
   const insertions = wanted.jumps
     .toSorted((a, b) => a.index - b.index)
     .toReversed()
-    .map((jump) => `-I ${jump.chain} ${ruleNumberOf(jump, table, name)} ${jump.rule}`)
+    .map((jump) =>
+      Number.isFinite(jump.index)
+        ? `-I ${jump.chain} ${ruleNumberOf(jump, table, isOurs)} ${jump.rule}`
+        : `-A ${jump.chain} ${jump.rule}`,
+    )
   const deletions = existing.map(({ chain, rule }) => `-D ${chain} ${rule}`)
   return [
     ...outdated.map(([chain]) => (table.chains.has(chain) ? `-F ${chain}` : `-N ${chain}`)),
@@ -38,13 +45,13 @@ export function iptablesScriptFor(table: IptablesTable, name: string, wanted: Ow
   ]
 }
 
-/** Returns the rules of other programs' chains that lead to a chain of the agent called `name`. */
-export const findJumpsInIptables = (table: IptablesTable, name: string): Jump[] =>
+/** Returns the rules of other programs' chains that lead to a chain of ours. */
+export const findJumpsInIptables = (table: IptablesTable, isOurs: IsOurs): Jump[] =>
   [...table.rules]
-    .filter(([chain]) => !isIptablesChainOf(name, chain))
+    .filter(([chain]) => !isOurs(chain))
     .flatMap(([chain, rules]) =>
       rules.flatMap((rule, at) =>
-        !isForeign(rule) && isIptablesChainOf(name, targetOf(rule))
+        !isForeign(rule) && isOurs(targetOf(rule))
           ? { chain, index: rules.slice(0, at).filter(isForeign).length, rule }
           : [],
       ),
@@ -54,8 +61,8 @@ export const foreignRulesIn = (table: IptablesTable, chain: string): string[] =>
   rulesIn(table, chain).filter(isForeign)
 
 /** Returns the number that `-I` needs once the agent's old jumps are deleted. */
-function ruleNumberOf({ chain, index }: Jump, table: IptablesTable, name: string): number {
-  const remaining = rulesIn(table, chain).filter((rule) => !isIptablesChainOf(name, targetOf(rule)))
+function ruleNumberOf({ chain, index }: Jump, table: IptablesTable, isOurs: IsOurs): number {
+  const remaining = rulesIn(table, chain).filter((rule) => !isOurs(targetOf(rule)))
   const foreignNumbers = remaining.flatMap((rule, at) => (isForeign(rule) ? at + 1 : []))
   return (foreignNumbers[index - 1] ?? 0) + 1
 }

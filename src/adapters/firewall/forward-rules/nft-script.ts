@@ -1,7 +1,7 @@
 /** Computes the changes that give another program's table of nftables the planned chains of starling. */
 
 import type { NftRule, NftTable } from '../nft-chains.ts'
-import { isChainOfAnyAgent, type OwnChains, type Place } from './own-chains.ts'
+import { isChainOfAnyAgent, type OwnChains, type Place, targetChainOf } from './own-chains.ts'
 
 export interface OpenedNftTable {
   /** The family and name, such as `inet filter`. */
@@ -23,10 +23,12 @@ export function nftScriptFor(opened: OpenedNftTable, wanted: OwnChains): string[
     ...existing
       .filter((chain) => !wanted.chains.has(chain))
       .map((chain) => `delete chain ${tableName} ${chain}`),
-    ...[...wanted.chains].flatMap(([chain, rules]) => [
-      ...(table.chains.has(chain) ? [] : [`add chain ${tableName} ${chain}`]),
-      ...rules.map((rule) => `add rule ${tableName} ${chain} ${rule}`),
-    ]),
+    ...[...wanted.chains.keys()]
+      .filter((chain) => !table.chains.has(chain))
+      .map((chain) => `add chain ${tableName} ${chain}`),
+    ...[...wanted.chains].flatMap(([chain, rules]) =>
+      rules.map((rule) => `add rule ${tableName} ${chain} ${rule}`),
+    ),
     ...wanted.jumps.map((jump) => {
       const next = handleAfter(jump, table)
       return next === undefined
@@ -46,7 +48,13 @@ export function hasShapeOf(opened: OpenedNftTable, wanted: OwnChains): boolean {
     ]
       .sort()
       .join()
-  const existing = [...table.chains].filter(([chain]) => isOurs(chain))
+  // The parser makes several rules of a verdict map, but they share a handle.
+  const existing = [...table.chains]
+    .filter(([chain]) => isOurs(chain))
+    .map(([chain, rules]): [string, number[]] => [
+      chain,
+      [...new Set(rules.map(({ handle }) => handle))],
+    ])
   return keyOf(existing, findJumpsInNftTable(opened)) === keyOf(wanted.chains, wanted.jumps)
 }
 
@@ -57,15 +65,14 @@ export const findJumpsInNftTable = ({
   [...table.chains]
     .filter(([chain]) => !isOurs(chain))
     .flatMap(([chain, rules]) =>
-      rules.flatMap(({ action, handle }, at) => {
-        if (!('chain' in action && isOurs(action.chain))) return []
+      rules.flatMap((rule, at) => {
+        if (!isOurs(targetChainOf(rule))) return []
         const index = rules.slice(0, at).filter(isForeign).length
-        return { chain, index, handle }
+        return { chain, index, handle: rule.handle }
       }),
     )
 
 const handleAfter = ({ chain, index }: Place, { chains }: NftTable): number | undefined =>
   chains.get(chain)?.filter(isForeign)[index]?.handle
 
-const isForeign = ({ action }: NftRule): boolean =>
-  !('chain' in action && isChainOfAnyAgent(action.chain))
+const isForeign = (rule: NftRule): boolean => !isChainOfAnyAgent(targetChainOf(rule))

@@ -11,40 +11,44 @@ import {
   isJumpToDocker,
 } from '../docker/bridges.ts'
 import { isDropOfDirectAccess, isProtectedInIptables } from '../docker/protection.ts'
-import type { ForwardingChangeByAgent } from '../forward-policy/forwarding-change.ts'
 import {
   findOperatorsAcceptRules,
   hasOperatorsFirewall,
 } from '../forward-policy/operators-firewall.ts'
-import { hasStarlingPassChain } from '../forward-policy/pass-chain.ts'
+import { hasStarlingPassChain } from '../forward-policy/plan-policy.ts'
 import { parseIptablesChains } from '../iptables-chains.ts'
-import type { IptablesTable } from '../iptables-variants.ts'
+import type { IptablesSnapshot, IptablesTable } from '../iptables-variants.ts'
 import { formatIptablesRules, type PacketMatch } from '../packet-match.ts'
 import { containerMatchesOf, listAcceptedPackets } from './accepted-packets.ts'
 import { findBlanketRefusals, mayDrop } from './blanket-refusals.ts'
 import { findJumpsInIptables, foreignRulesIn } from './iptables-script.ts'
 import {
+  copyChains,
   iptablesChainNames,
+  isIptablesChainOf,
   type Jump,
   noChains,
   type OwnChains,
+  shortcutRule,
   withoutAgents,
 } from './own-chains.ts'
-import type { IptablesSnapshot } from './snapshot.ts'
+import type { FirewallSnapshot } from './snapshot.ts'
+import { planWayOut, rulesOfSomeProcesses } from './way-out.ts'
 
 export interface IptablesPlanInputs {
   readonly name: string
   readonly state: ForwardTableState
   readonly variant: IptablesSnapshot
-  readonly forwarding: ForwardingChangeByAgent
+  readonly snapshot: Pick<FirewallSnapshot, 'forwarding' | 'outputs'>
 }
 
 export function planFilterTable(inputs: IptablesPlanInputs): OwnChains {
-  const { name, state, variant } = inputs
+  const { name, state, variant, snapshot } = inputs
   const { family, filter, saveOutput } = variant
-  const { early, late } = iptablesChainNames(name)
+  const { early, late, host } = iptablesChainNames(name)
   const [base] = parseIptablesChains(saveOutput).map(withoutAgents)
-  if (!base || !state.opens) return noChains
+  const hasPool = state.pools.some(({ prefix }) => prefix.family === family)
+  if (!base || !state.opens || !hasPool) return noChains
   const strangers = planStrangers(inputs)
   const mayRefuse = base.policy === 'drop' || base.rules.some((rule) => mayDrop(base, rule))
   if (!mayRefuse && strangers.rules.length === 0) return noChains
@@ -62,9 +66,28 @@ export function planFilterTable(inputs: IptablesPlanInputs): OwnChains {
     ...rulesFor(accepted.early),
     ...strangers.rules,
   ])
-  if (lateJumps.length > 0) chains.set(late, rulesFor(accepted.late))
+  if (lateJumps.length > 0) {
+    const { verdicts, copied } = planWayOut({
+      ...snapshot,
+      state,
+      families: [family],
+      bases: [base],
+    })
+    const targets = { accept: 'ACCEPT', return: 'RETURN', host }
+    const wayOut = verdicts.flatMap(([match, verdict]) => rulesFor([match], targets[verdict]))
+    chains.set(late, [...rulesFor(accepted.late), ...wayOut])
+    const rulesOf = (chain: string) =>
+      filter.chains.has(chain)
+        ? foreignRulesIn(filter, chain).filter((rule) => !rulesOfSomeProcesses.test(rule))
+        : undefined
+    for (const copy of copied ? copyChains(host, rulesOf('OUTPUT') ?? [], rulesOf) : [])
+      chains.set(...copy)
+  }
   const earlyJumps = placeEarlyJumps(filter, name, rulesFor(accepted.early, early))
-  return { chains, jumps: [...earlyJumps, ...lateJumps] }
+  const inUser = earlyJumps.find(({ chain }) => chain === 'DOCKER-USER')
+  const shortcut =
+    inUser && state.markCarrier === 'connection' ? [{ ...inUser, rule: shortcutRule }] : []
+  return { chains, jumps: [...shortcut, ...earlyJumps, ...lateJumps] }
 }
 
 /** Lets packets to the containers skip the rules that Docker 28 has in the table `raw`, but none of the operator's. */
@@ -119,7 +142,7 @@ function planStrangers(inputs: IptablesPlanInputs): {
     from: [from],
   }))
   const pastIsolation: PacketMatch[] = [
-    state.usesMarks ? { ...outbound, mark: 'late' } : { ...outbound, states: 'DNAT' },
+    { ...outbound, state: 'DNAT' },
     ...(state.docker?.sharedUplinks ?? []).map((oif) => ({ ...outbound, oif })),
   ]
   const verdicts: (readonly [readonly PacketMatch[], string])[] = [
@@ -138,42 +161,30 @@ function planStrangers(inputs: IptablesPlanInputs): {
 }
 
 /** True if the policy of FORWARD is DROP, and anything suggests that this is not only Docker's doing. */
-function isPolicyClosed({ variant, forwarding }: IptablesPlanInputs): boolean {
+function isPolicyClosed({ variant, snapshot }: IptablesPlanInputs): boolean {
   const { family, filter, saveOutput } = variant
   if (filter.chains.get('FORWARD') !== 'DROP') return false
   return (
     !(hasDockerChains(filter) || hasStarlingPassChain(filter)) ||
     // The policy was DROP before Docker started.
-    forwarding === 'left-alone' ||
+    snapshot.forwarding[family] === 'left-alone' ||
     findOperatorsAcceptRules(filter, ['FORWARD']).length > 0 ||
     hasOperatorsFirewall(saveOutput, family)
   )
 }
 
-/**
- * Copies `rules` to the chain `name`.
- *
- * The chains that they jump to are copied too, because a jump from ours would keep their programs from deleting them.
- * ufw and the container runtimes keep theirs, so their later changes count even while no agent runs.
- */
+/** ufw and the container runtimes keep their chains, so their later changes count even while no agent runs. */
 function copyRules(
   table: IptablesTable,
   rules: readonly string[],
   name: string,
 ): Map<string, readonly string[]> {
-  const names = new Map<string, string>()
-  const nameOfCopy = (target: string): string => {
-    if (!table.chains.has(target) || /^(ufw6?-|KUBE-|CNI-|NETAVARK_)/.test(target)) return target
-    if (!names.has(target)) names.set(target, `${name}-${names.size + 1}`)
-    return names.get(target) ?? target
-  }
-  const copy = (originals: readonly string[]) =>
-    originals
-      .filter((rule) => !isJumpToDocker(rule))
-      .map((rule) => rule.replace(/(?<=-[jg] )\S+$/, nameOfCopy))
-  const copies = new Map(rules.length > 0 ? [[name, copy(rules)]] : [])
-  for (const [original, each] of names) copies.set(each, copy(foreignRulesIn(table, original)))
-  return copies
+  const withoutDocker = (all: readonly string[]) => all.filter((rule) => !isJumpToDocker(rule))
+  const rulesOf = (chain: string) =>
+    table.chains.has(chain) && !/^(ufw6?-|KUBE-|CNI-|NETAVARK_)/.test(chain)
+      ? withoutDocker(foreignRulesIn(table, chain))
+      : undefined
+  return rules.length > 0 ? copyChains(name, withoutDocker(rules), rulesOf) : new Map()
 }
 
 /**
@@ -186,7 +197,9 @@ function placeEarlyJumps(
   jumpsOfCluster: readonly string[],
 ): Jump[] {
   const rule = `-j ${iptablesChainNames(name).early}`
-  const existing = findJumpsInIptables(filter, name).filter((jump) => jump.rule === rule)
+  const existing = findJumpsInIptables(filter, (chain) => isIptablesChainOf(name, chain)).filter(
+    (jump) => jump.rule === rule,
+  )
   const reachableIn = (chain: string): string[] => {
     const rules = foreignRulesIn(filter, chain)
     const end = rules.findIndex((each) =>

@@ -1,7 +1,8 @@
 /** Plans starling's chains in another program's table of nftables. */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { type ForwardTableState, markingPriority } from '../../../core/kernel/tables/forward.ts'
+import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
+import { markingPriority } from '../../../core/kernel/tables/forward-marks.ts'
 import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { dockerNftTableName } from '../docker/bridges.ts'
 import { forwardChainOf, protectingNftChains } from '../docker/protection.ts'
@@ -16,6 +17,7 @@ import { formatNftRules, type PacketMatch } from '../packet-match.ts'
 import { containerMatchesOf, listAcceptedPackets } from './accepted-packets.ts'
 import { findBlanketRefusals } from './blanket-refusals.ts'
 import {
+  copyChains,
   type Jump,
   nftChainNames,
   noChains,
@@ -23,6 +25,8 @@ import {
   type Place,
   withoutAgents,
 } from './own-chains.ts'
+import type { FirewallSnapshot } from './snapshot.ts'
+import { planWayOut, rulesOfSomeProcesses } from './way-out.ts'
 
 export interface NftPlanInputs {
   readonly name: string
@@ -30,18 +34,19 @@ export interface NftPlanInputs {
   /** The family and name, such as `inet filter`. */
   readonly tableName: string
   readonly table: NftTable
+  readonly snapshot: Pick<FirewallSnapshot, 'outputs' | 'nftRuleTexts'>
 }
 
 /** How many prefixes of each list are tried against a chain. */
 const samplesMax = 4
 
 export function planNftTable(inputs: NftPlanInputs): OwnChains {
-  const { name, state, tableName, table } = inputs
+  const { name, state, tableName, table, snapshot } = inputs
   const isFirewalld = tableName === `inet ${firewalldTableName}`
   // firewalld may lock its table. It is then opened by its own commands, which `starling status` prints.
   if (!state.opens || (isFirewalld && table.isLocked)) return noChains
   if (tableName.endsWith(` ${dockerNftTableName}`)) return planDockersTable(inputs)
-  const { early, late } = nftChainNames(name)
+  const { early, late, host } = nftChainNames(name)
   const families = familiesOf(inputs)
   // In a table that iptables cannot read, strangers cannot be led past Docker's accept to the operator's rules.
   const hidesOperatorsRules = (base: BaseChain) =>
@@ -64,7 +69,7 @@ export function planNftTable(inputs: NftPlanInputs): OwnChains {
     return isInTheWay ? [first, ...lateJumps] : []
   })
   const isBeforeMarks = bases.some(({ base }) => base.priority <= markingPriority)
-  const accepted = listAcceptedPackets(isBeforeMarks ? { ...state, usesMarks: false } : state)
+  const accepted = listAcceptedPackets(isBeforeMarks ? { ...state, markCarrier: undefined } : state)
   const rulesFor = (matches: readonly PacketMatch[], verdict = 'accept') =>
     matches.flatMap((match) => formatNftRules(match, families, verdict))
   const strangers = bases.some(hidesOperatorsRules)
@@ -73,10 +78,27 @@ export function planNftTable(inputs: NftPlanInputs): OwnChains {
         ...rulesFor([containerMatchesOf(state).inbound], 'drop'),
       ]
     : []
-  return withUsedChains(jumps, [
+  const { verdicts, copied } = planWayOut({
+    ...snapshot,
+    state,
+    families,
+    bases: bases.map(withoutAgents),
+  })
+  const wayOut = verdicts.flatMap(([match, verdict]) =>
+    rulesFor([match], verdict === 'host' ? `jump ${host}` : verdict),
+  )
+  const own = withUsedChains(jumps, [
     [early, [...rulesFor(accepted.early), ...strangers]],
-    [late, rulesFor(accepted.late)],
+    [late, [...rulesFor(accepted.late), ...wayOut]],
   ])
+  if (!copied || !own.chains.has(late)) return own
+  const rulesOf = (chain: string) =>
+    snapshot.nftRuleTexts
+      .get(`${tableName} ${chain}`)
+      ?.filter((rule) => /\b(accept|drop|reject|return|jump|goto)\b/.test(rule))
+      .filter((rule) => !rulesOfSomeProcesses.test(rule))
+  const copies = copyChains(host, rulesOf(copied.origin.chain) ?? ['drop'], rulesOf)
+  return { jumps, chains: new Map([...own.chains, ...copies]) }
 }
 
 /** Docker's table has none of the operator's rules, so it may let all packets to the containers pass. */

@@ -2,6 +2,7 @@
 
 import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
+import type { MarkCarrier } from '../../../core/kernel/tables/forward-marks.ts'
 import { isInterfaceNameUsableInRules } from '../../../core/kernel/tables/table.ts'
 import { isRuntimeBridgeName } from '../../../core/text/device-names.ts'
 import {
@@ -12,6 +13,7 @@ import {
   hasDockerChains,
   isNamedByDocker,
 } from '../docker/bridges.ts'
+import { isOnForwardingPath } from '../evaluate-chains.ts'
 import { parseIptablesChains } from '../iptables-chains.ts'
 import { findFirewalldLimits } from './firewalld-limits.ts'
 import { withoutAgents } from './own-chains.ts'
@@ -23,7 +25,10 @@ export function planTable(
 ): ForwardTableState {
   const { opens, allowFrom, bridge, pools, links } = desired
   const uplinks = usableNames([...desired.uplinks, ...snapshot.defaultRouteLinks])
-  const dockerBridges = findDockerBridges(snapshot)
+  // Docker's rules may be among those that cannot be read, and they admit anybody.
+  const isBlind = opens && snapshot.isIptablesUnreadable
+  const dockerBridges =
+    findDockerBridges(snapshot) ?? (isBlind && links.some(isNamedByDocker) ? [] : undefined)
   const dockersByName = new Map(dockerBridges?.map((each) => [each.name, each]))
   const isDockers = (link: string) => isNamedByDocker(link) || dockersByName.has(link)
   const separation = {
@@ -32,6 +37,7 @@ export function planTable(
   }
   return {
     ...desired,
+    allowFrom: allowFrom ?? (isBlind ? [] : undefined),
     uplinks,
     docker: opens && bridge !== '' && dockerBridges ? separation : undefined,
     firewalld: opens ? findFirewalldLimits(desired, snapshot) : undefined,
@@ -45,7 +51,7 @@ export function planTable(
         (v) => snapshot.forwarding[v] === 'switched-on' && !snapshot.routerFamilies.includes(v),
       ),
     uplinkMacs: uplinks.flatMap((link) => snapshot.macsByBridge.get(link) || []),
-    usesMarks: !doOthersNeedMarks(snapshot),
+    markCarrier: chooseMarkCarrier(snapshot),
   }
 }
 
@@ -68,20 +74,31 @@ function findDockerBridges({ iptables, nftTables }: FirewallSnapshot): DockerBri
   return bridgesByTable.length > 0 ? bridgesByTable.flat() : undefined
 }
 
-function doOthersNeedMarks({ iptables, mangle, nftTables }: FirewallSnapshot): boolean {
+function chooseMarkCarrier({
+  iptables,
+  mangle,
+  nftTables,
+}: FirewallSnapshot): MarkCarrier | undefined {
   const bases = [
     ...[...iptables, ...mangle].flatMap(({ saveOutput }) => parseIptablesChains(saveOutput)),
     ...[...nftTables.values()].flatMap(({ baseChains }) => baseChains),
-  ]
-  return bases.map(withoutAgents).some(({ hook, origin, rules, tableChains }) => {
-    const seesOurMarks =
-      hook === 'forward' && !(origin.type === 'iptables' && origin.table === 'mangle')
-    const reached = new Set(rules)
-    for (const { markUse, action } of reached) {
-      if (markUse === 'sets-byte' || (markUse && seesOurMarks)) return true
-      if ('chain' in action)
-        for (const rule of tableChains.get(action.chain)?.rules ?? []) reached.add(rule)
-    }
-    return false
-  })
+  ].map(withoutAgents)
+  const isByteTaken = bases
+    .filter(isOnForwardingPath)
+    .some(({ hook, origin, rules, tableChains }) => {
+      const seesOurMarks =
+        hook === 'forward' && !(origin.type === 'iptables' && origin.table === 'mangle')
+      const reached = new Set(rules)
+      for (const { markUse, action } of reached) {
+        if (markUse === 'sets-byte' || (markUse && seesOurMarks)) return true
+        if ('chain' in action)
+          for (const rule of tableChains.get(action.chain)?.rules ?? []) reached.add(rule)
+      }
+      return false
+    })
+  if (isByteTaken) return undefined
+  const rules = bases
+    .flatMap(({ tableChains }) => [...tableChains.values()])
+    .flatMap(({ rules }) => rules)
+  return rules.some(({ usesConnectionMark }) => usesConnectionMark) ? 'packet' : 'connection'
 }

@@ -5,6 +5,7 @@ import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
 import { readFileOrEmpty } from '../config-files.ts'
 import { hasDockerChains } from '../docker/bridges.ts'
+import type { BaseChain } from '../evaluate-chains.ts'
 import {
   type ForwardingChangeByAgent,
   isForwardingOff,
@@ -13,15 +14,22 @@ import {
 import { listBridges } from '../forward-policy/guest-bridges.ts'
 import { isConfiguredAsRouter } from '../forward-policy/host-settings.ts'
 import {
+  type PolicyFacts,
+  type PolicyScope,
+  readPolicyFacts,
+} from '../forward-policy/policy-facts.ts'
+import { parseIptablesChains } from '../iptables-chains.ts'
+import {
   dumpIptablesVariants,
-  type IptablesTable,
+  type IptablesSnapshot,
   type IptablesVariantDump,
+  isLegacyIptablesDefault,
   isUnreadableForIptables,
   parseIptablesTable,
   tablesManagedByIptables,
 } from '../iptables-variants.ts'
 import { type NftTable, parseBaseChains, parseNftTable, tablesWithChain } from '../nft-chains.ts'
-import { runListing } from '../nft-listing.ts'
+import { listNftRuleTexts, runListing } from '../nft-listing.ts'
 import { isStarlingTable } from '../own-tables.ts'
 import { ignoreMissingProgram, ProgramError, runProgramAllowingNonzeroExit } from '../program.ts'
 import { isManagedThroughNft } from './own-chains.ts'
@@ -39,17 +47,18 @@ export interface FirewallSnapshot {
   /** The agent's change to IP forwarding since the boot. Forwarding that is still off counts as `switched-on`. */
   readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
   readonly defaultRouteLinks: readonly string[]
-  /** The families in which the operator has made the host a router. Read only for `allowFrom`, like `macsByBridge`. */
+  /** The families in which the operator has made the host a router. Read only for `allowFrom` and the policy. */
   readonly routerFamilies: readonly Family[]
   readonly macsByBridge: ReadonlyMap<string, string>
+  /** The chains that judge the host's own packets, in all tables. */
+  readonly outputs: Readonly<Record<Family, readonly BaseChain[]>>
+  /** The rules in nft's language, by family, table and chain. Read only for tables with a forward and an output chain. */
+  readonly nftRuleTexts: ReadonlyMap<string, readonly string[]>
+  /** Undefined if the policy of FORWARD is not starling's concern. */
+  readonly policy: PolicyFacts | undefined
+  readonly isIptablesUnreadable: boolean
   /** Why some rules are missing from the snapshot. */
   readonly failures: readonly ProgramError[]
-}
-
-/** One variant of iptables in one family. `saveOutput` has the table `filter`. */
-export interface IptablesSnapshot extends IptablesVariantDump {
-  readonly filter: IptablesTable
-  readonly raw: IptablesTable
 }
 
 interface SnapshotScope {
@@ -57,31 +66,42 @@ interface SnapshotScope {
   readonly ownTables: readonly NftTableDefinition[]
   /** Undefined reads all that may have chains of ours, in order to remove them. */
   readonly desired: DesiredForwardRules | undefined
+  readonly policy?: PolicyScope | undefined
 }
 
 export async function readFirewallSnapshot(scope: SnapshotScope): Promise<FirewallSnapshot> {
-  const { name, ownTables, desired } = scope
+  const { name, ownTables, desired, policy } = scope
   const poolFamilies = desired?.pools.map(({ prefix }) => prefix.family)
   const failures: ProgramError[] = []
-  const noteFailure = (thrown: unknown): [] => {
+  const noteFailure = (thrown: unknown): undefined => {
     if (!(thrown instanceof ProgramError)) throw thrown
     failures.push(thrown)
-    return []
   }
   // The table `raw` is read only beside Docker. Otherwise our chain in it stays until all rules are removed.
   const managed = new Set(poolFamilies ? ['ip raw', 'ip6 raw'] : [])
   const iptables: IptablesSnapshot[] = []
   const mangle: IptablesVariantDump[] = []
-  for (const family of poolFamilies ?? families) {
+  // Docker is about to use the default variant, whose table may not be loaded yet.
+  const isLegacyDefault = policy !== undefined && (await isLegacyIptablesDefault())
+  let isIptablesUnreadable = false
+  let hasIncompatibleFilter = false
+  for (const family of families) {
+    const isOfPolicy = policy && (family === 4 || policy.markers[6] !== 'none')
+    if (poolFamilies && !poolFamilies.includes(family) && !isOfPolicy) continue
     const dump = async (table: 'filter' | 'raw' | 'mangle') => {
-      const variants = await dumpIptablesVariants(family, { table }).then(
-        ({ found }) => found.filter(({ saveOutput }) => !isUnreadableForIptables(saveOutput)),
-        (thrown) => {
+      const isLoaded = isOfPolicy && isLegacyDefault && table === 'filter'
+      const { found } = await dumpIptablesVariants(family, {
+        table,
+        ...(isLoaded && { readLoadedTables: async () => [table] }),
+        onFailure(thrown) {
           // The table may well be readable later, so it must not get rules in nft's language.
           managed.add(`${family === 4 ? 'ip' : 'ip6'} ${table}`)
-          return noteFailure(thrown)
+          isIptablesUnreadable ||= table === 'filter'
+          noteFailure(thrown)
         },
-      )
+      })
+      const variants = found.filter(({ saveOutput }) => !isUnreadableForIptables(saveOutput))
+      hasIncompatibleFilter ||= table === 'filter' && variants.length < found.length
       for (const each of tablesManagedByIptables(variants)) managed.add(each)
       return variants
     }
@@ -93,15 +113,12 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
       iptables.push({ ...variant, filter, raw: parseIptablesTable(saveOutput, 'raw') })
     }
   }
-  const listed = await listChains().catch((thrown) => {
-    noteFailure(thrown)
-    return '{}'
-  })
+  const listed = await listChains().catch((thrown) => noteFailure(thrown) ?? '{}')
   // A drop in iptables' other tables is deliberate. So are kube-proxy's, and its table can take megabytes.
   const known = new Set([...managed, 'ip mangle', 'ip6 mangle', 'ip security', 'ip6 security'])
   const filtering = (poolFamilies ?? [])
-    .flatMap((family) => parseBaseChains(listed ?? '{}', family, known))
-    .filter(({ hook, table }) => hook !== 'postrouting' && table !== 'kube-proxy')
+    .flatMap((family) => parseBaseChains(listed ?? '{}', family, known, isNotInput))
+    .filter(({ table }) => table !== 'kube-proxy')
     .filter(({ table }) => !isStarlingTable(table, ownTables))
   const opened = tablesWithChain(listed ?? '{}', (table, chain) =>
     isManagedThroughNft(name, chain, { isManaged: managed.has(table) }),
@@ -112,9 +129,31 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     ...opened,
   ]))
     await runListing(['nft', '--json', 'list', 'table', ...table.split(' ')])
-      .then((listing) => nftTables.set(table, parseNftTable(listing, known)))
+      .then((listing) => nftTables.set(table, parseNftTable(listing, known, isNotInput)))
       .catch((thrown) => noteFailure(namingTable(table, thrown)))
+  const outputsIn = (family: Family): BaseChain[] => [
+    ...[...iptables, ...mangle]
+      .filter((each) => each.family === family)
+      .flatMap(({ saveOutput }) => parseIptablesChains(saveOutput, isOutput)),
+    ...[...nftTables]
+      .filter(([table]) => !table.startsWith(family === 4 ? 'ip6 ' : 'ip '))
+      .flatMap(([, { baseChains }]) => baseChains.filter(isOutput)),
+  ]
+  const copyable = [...nftTables].filter(
+    ([, { isLocked, baseChains }]) =>
+      desired?.opens &&
+      !isLocked &&
+      baseChains.some(({ hook }) => hook === 'forward') &&
+      baseChains.some((chain) => isOutput(chain) && chain.rules.length > 0),
+  )
+  const nftRuleTexts = await listNftRuleTexts(copyable.map(([table]) => table)).catch(noteFailure)
   return {
+    outputs: { 4: outputsIn(4), 6: outputsIn(6) },
+    nftRuleTexts: nftRuleTexts ?? new Map(),
+    policy:
+      policy &&
+      (await readPolicyFacts(policy, iptables, { isLegacyDefault, hasIncompatibleFilter })),
+    isIptablesUnreadable,
     iptables,
     mangle,
     nftTables,
@@ -124,7 +163,9 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
       tablesWithChain(listed ?? '{}', (_, each) => each === chain).includes(table),
     forwarding: { 4: readForwardingChange(4), 6: readForwardingChange(6) },
     defaultRouteLinks: readFileOrEmpty('/proc/net/route').match(/^\S+(?=\t00000000\t)/gm) ?? [],
-    routerFamilies: families.filter((v) => desired?.allowFrom && isConfiguredAsRouter(v)),
+    routerFamilies: families.filter(
+      (v) => (desired?.allowFrom || policy) && isConfiguredAsRouter(v),
+    ),
     macsByBridge: new Map(
       (desired?.allowFrom ? await listBridges() : []).map((link) => [
         link,
@@ -134,6 +175,9 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     failures,
   }
 }
+
+const isOutput = ({ hook }: Pick<BaseChain, 'hook'>): boolean => hook === 'output'
+const isNotInput = ({ hook }: Pick<BaseChain, 'hook'>): boolean => hook !== 'input'
 
 /** Says in which table an error occurred. A write fails, for example, if only the table's creator may change it. */
 export const namingTable = (name: string, thrown: unknown): unknown =>

@@ -101,8 +101,11 @@ function changesFor(refusal: ChainRefusal, site: FrontendSite): Change[] {
   switch (need.kind) {
     case 'port':
       return [addPort(zoneOfSender(chain, flow), `${need.port}/${need.protocol}`)]
-    case 'outgoing':
-      return addPolicy('starling-agent', ['HOST', 'ANY'], [onPort(need.port)], 'first')
+    case 'outgoing': {
+      const ends = need.isToContainers ? inPools('destination').map((each) => `${each} `) : ['']
+      const matches = ends.map((each) => each + onPort(need.port))
+      return addPolicy('starling-agent', ['HOST', 'ANY'], matches, 'first')
+    }
     case 'gateway-port': {
       if (need.bridge === '' && need.from) {
         const match = `${fromListed(need.from.text)} ${onPort(need.port)}`

@@ -49,7 +49,9 @@ function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
   switch (need.kind) {
     case 'port':
     case 'outgoing':
-      return [`-p ${need.protocol} --dport ${need.port}`]
+      return [
+        `${'isToContainers' in need ? `-o ${flow.oif} ` : ''}-p ${need.protocol} --dport ${need.port}`,
+      ]
     case 'listed':
       return [
         `-s ${need.from.text} -d ${poolOf(refusal, site)}`,

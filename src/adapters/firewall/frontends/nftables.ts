@@ -55,7 +55,9 @@ function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
   switch (need.kind) {
     case 'port':
     case 'outgoing':
-      return [`${need.protocol} dport ${need.port}`]
+      return [
+        `${'isToContainers' in need ? `oifname "${flow.oif}" ` : ''}${need.protocol} dport ${need.port}`,
+      ]
     case 'listed':
       return [
         `${ip} saddr ${need.from.text} ${ip} daddr ${poolOf(refusal, site)}`,

@@ -46,7 +46,9 @@ function rulesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
     case 'port':
       return [`allow ${need.port}/${need.protocol}`]
     case 'outgoing':
-      return [`allow out ${need.port}/${need.protocol}`]
+      return need.isToContainers
+        ? [`allow out on ${site.bridge} to any port ${need.port} proto tcp`]
+        : [`allow out ${need.port}/${need.protocol}`]
     case 'listed':
       return [`route allow from ${need.from.text} to ${poolOf(refusal, site)}`]
     case 'gateway-port':

@@ -7,23 +7,28 @@ import { address, type Family } from '../../ip/address.ts'
 import { entryAddressOf, hostBitsOf, type Pool } from '../../ip/pool.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { isStarlingBridgeName } from '../../text/device-names.ts'
+import { fnv1aWithFinalizer } from '../../text/fnv1a.ts'
 import type { DesiredForwardRules } from '../resources.ts'
 import {
+  connectionMarkChains,
+  type ForwardMark,
+  type MarkCarrier,
+  nftMatchForMark,
+  packetMarkChains,
+} from './forward-marks.ts'
+import {
   buildNftPrefixSets,
+  families,
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
   nftKeywordByFamily,
 } from './table.ts'
 
-/**
- * The values of the packet mark's highest byte, which exist only within the forward hook. A packet with the `early`
- * mark is accepted ahead of the operator's rules. One with the `late` mark only gets past a blanket refusal to route.
- */
-export const forwardMarks = { mask: 0xff00_0000, early: 0x5300_0000, late: 0x5200_0000 } as const
+/** The sets in which the table records, for an hour, whom it has kept from the containers and for whom it has not routed. */
+const refusalSets = ['refused', 'unrouted'] as const
 
-/** The table marks packets after iptables' table `mangle`, whose rules often overwrite the whole mark. */
-export const markingPriority = -140
+export type RefusalSet = (typeof refusalSets)[number]
 
 /**
  * firewalld's policies cannot match marks, so it sees these sources in place of the `early` mark. Nobody can forge
@@ -41,8 +46,11 @@ export interface ForwardTableState extends DesiredForwardRules {
   readonly closedFamilies: readonly Family[]
   /** The MAC addresses of the uplinks that are bridges. */
   readonly uplinkMacs: readonly string[]
-  /** False if another program needs our byte of the mark. The rules in other chains then name the addresses. */
-  readonly usesMarks: boolean
+  /**
+   * A connection is judged once, unless another program uses its mark. If one needs our byte of the packet's mark too,
+   * there is no carrier, and the rules in other chains name the addresses.
+   */
+  readonly markCarrier: MarkCarrier | undefined
 }
 
 /**
@@ -90,46 +98,65 @@ export const formerDockerTable: NftTableDefinition<ForwardTableState> = {
   suffix: '-docker',
 }
 
-export const formatMark = (value: number): string => `0x${value.toString(16).padStart(8, '0')}`
-
-export const nftMatchForMark = (mark: 'early' | 'late'): string =>
-  `meta mark & ${formatMark(forwardMarks.mask)} == ${formatMark(forwardMarks[mark])}`
-
 function buildForwardTable(state: ForwardTableState): NftTableContents {
   const { cluster, remoteSubnets, subnets, announced, poolRanges, allowFrom = [] } = state
+  const sets = buildNftPrefixSets({
+    cluster,
+    own: subnets,
+    announced,
+    pool: poolRanges,
+    listed: allowFrom,
+    remote: limitsStrangers(state) ? remoteSubnets : [],
+  })
+  const judging = [
+    ...dockerChains(state),
+    ...strangerChains(state),
+    ...routerChains(state),
+    inboundChain(state),
+    outboundChain(state),
+    judgeChain(state),
+  ]
+  const premises = [...sets.map(({ elements }) => elements), ...judging.map(({ rules }) => rules)]
+  const { marking, bases } =
+    state.markCarrier === 'connection'
+      ? connectionMarkChains(fnv1aWithFinalizer(premises.join('\n')))
+      : packetMarkChains(usedPacketMarks(state))
   return {
-    sets: buildNftPrefixSets({
-      cluster,
-      own: subnets,
-      announced,
-      pool: poolRanges,
-      listed: allowFrom,
-      remote: limitsStrangers(state) ? remoteSubnets : [],
-    }),
-    chains: [
-      ...markChains(state),
-      ...dockerChains(state),
-      ...strangerChains(state),
-      ...routerChains(state),
-      inboundChain(state),
-      outboundChain(state),
-      forwardChain(state),
-      ...firewalldChains(state),
-      ...entryChains(state),
-    ],
+    sets: [...sets, ...(limitsStrangers(state) ? buildRefusalSets() : [])],
+    chains: [...marking, ...judging, ...bases, ...firewalldChains(state), ...entryChains(state)],
     marker: / goto inbound$/m,
     bridge: state.bridge,
   }
 }
 
-const limitsStrangers = ({ allowFrom, firewalld }: ForwardTableState): boolean =>
+function usedPacketMarks({ markCarrier, firewalld }: ForwardTableState): ForwardMark[] {
+  if (markCarrier) return ['early', 'late']
+  return firewalld?.acceptsStandIns ? ['early'] : []
+}
+
+const buildRefusalSets = (): NftTableContents['sets'] =>
+  families.flatMap((v) =>
+    refusalSets.map((name) => ({
+      name: `${name}${v}`,
+      type: `type ipv${v}_addr; size 256; flags dynamic, timeout; timeout 1h`,
+      elements: [],
+    })),
+  )
+
+/** The drop has a rule of its own, because a rule ends at a set that is full. */
+const recordAndDrop = (set: RefusalSet): string[] => [
+  ...families.map((v) => `update @${set}${v} { ${nftKeywordByFamily[v]} saddr }`),
+  'counter drop',
+]
+
+export const limitsStrangers = ({ allowFrom, firewalld }: ForwardTableState): boolean =>
   allowFrom !== undefined || firewalld !== undefined
 
-function forwardChain(state: ForwardTableState): NftTableChain {
+/** A packet that returns from this chain has no mark. A mark must be right for both directions of its connection. */
+function judgeChain(state: ForwardTableState): NftTableChain {
   const { relay, announced, allowFrom = [], closedFamilies } = state
   return {
-    name: 'forward',
-    base: `type filter hook forward priority ${markingPriority}`,
+    name: 'judge',
     rules: [
       ...containerMatches(state, 'daddr').map((match) => `${match} goto inbound`),
       ...containerMatches(state, 'saddr').map((match) => `${match} goto outbound`),
@@ -154,7 +181,6 @@ function forwardChain(state: ForwardTableState): NftTableChain {
 /** Handles packets to this host's containers. A packet that reaches the end is left to the operator's rules. */
 function inboundChain(state: ForwardTableState): NftTableChain {
   const { docker, announced, allowFrom } = state
-  const listsNobody = (v: Family) => allowFrom?.every(({ family }) => family !== v)
   return {
     name: 'inbound',
     rules: [
@@ -162,19 +188,15 @@ function inboundChain(state: ForwardTableState): NftTableChain {
       ...(docker
         ? [`meta iifkind "bridge" iifname != ${linkSet(docker.otherLinks)} goto from-docker`]
         : []),
-      'ct direction reply goto early',
-      // Another host's listed machines arrive with the last address of its subnet.
-      ...perPool(state, (ip, v, pool) => {
-        const mask = address(v, hostBitsOf(pool)).text
-        return listsNobody(v) ? `${ip} saddr & ${mask} == ${mask} ${ip} saddr @remote${v} drop` : []
-      }),
+      ...perPool(state, (ip, v) => `ct direction reply ${ip} saddr @cluster${v} goto early`),
+      'ct direction reply return',
+      ...unwantedEntryMatches(state, 'saddr').map((match) => `${match} drop`),
       ...perPool(state, (ip, v) => `${ip} saddr @cluster${v} goto early`),
       ...perFamilyOf(announced, (ip, v) => `${ip} saddr @announced${v} goto early`),
-      'ct state related goto early',
+      'ct state related return',
       ...perFamilyOf(allowFrom ?? [], (ip, v) => `${matchListed(ip, v)} goto early`),
-      ...perPool(state, (ip, v) => `${matchPublished(ip, v)} goto late`),
-      ...(limitsStrangers(state) ? ['jump stranger'] : []),
-      'ct state established goto late',
+      ...perPool(state, (ip, v) => `${matchPublished(ip, v)} return`),
+      ...(limitsStrangers(state) ? ['goto stranger'] : []),
     ],
   }
 }
@@ -189,6 +211,7 @@ function outboundChain(state: ForwardTableState): NftTableChain {
       ...(docker
         ? [`meta oifkind "bridge" oifname != ${linkSet(docker.otherLinks)} goto to-docker`]
         : []),
+      ...unwantedEntryMatches(state, 'daddr').map((match) => `${match} return`),
       ...perPool(state, (ip, v) => `${ip} daddr @cluster${v} goto early`),
       ...replies(announced, 'announced'),
       ...replies(allowFrom, 'listed'),
@@ -196,37 +219,23 @@ function outboundChain(state: ForwardTableState): NftTableChain {
   }
 }
 
-function markChains({ usesMarks, firewalld }: ForwardTableState): NftTableChain[] {
-  const { mask } = forwardMarks
-  const marking = (name: 'early' | 'late') =>
-    `meta mark & ${formatMark(mask)} == 0 meta mark set meta mark | ${formatMark(forwardMarks[name])}`
-  const isUsed = { early: usesMarks || firewalld?.acceptsStandIns, late: usesMarks }
-  const marks = ['early', 'late'] as const
-  // Routing rules, NAT rules and tc filters often compare the whole mark.
-  const unmark = {
-    name: 'unmark',
-    base: 'type filter hook forward priority 2147483646',
-    rules: marks
-      .filter((mark) => isUsed[mark])
-      .map(
-        (mark) => `${nftMatchForMark(mark)} meta mark set meta mark & ${formatMark(~mask)} accept`,
-      ),
-  }
-  return [
-    ...marks.map((name) => ({ name, rules: isUsed[name] ? [marking(name)] : [] })),
-    ...(unmark.rules.length > 0 ? [unmark] : []),
-  ]
-}
+/** Matches the last address of another host's subnet, with which its listed machines arrive, if this host lists nobody. */
+const unwantedEntryMatches = (state: ForwardTableState, end: 'saddr' | 'daddr'): string[] =>
+  perPool(state, (ip, v, pool) => {
+    const mask = address(v, hostBitsOf(pool)).text
+    const listsNobody = state.allowFrom?.every(({ family }) => family !== v)
+    return listsNobody ? `${ip} ${end} & ${mask} == ${mask} ${ip} ${end} @remote${v}` : []
+  })
 
 function dockerChains(state: ForwardTableState): NftTableChain[] {
   if (!state.docker) return []
   return [
-    { name: 'to-docker', rules: ['ct status dnat goto late', 'drop'] },
+    { name: 'to-docker', rules: ['ct status dnat return', 'drop'] },
     {
       name: 'from-docker',
       rules: [
-        'ct status dnat ct direction reply goto early',
-        ...fromRuntimeBridges(state, 'ct status dnat goto late'),
+        'ct status dnat ct direction reply return',
+        ...fromRuntimeBridges(state, 'ct status dnat return'),
         'drop',
       ],
     },
@@ -248,7 +257,7 @@ function strangerChains(state: ForwardTableState): NftTableChain[] {
       ({ link, from }) =>
         `${link ? `iifname "${link}" ` : ''}${nftKeywordByFamily[from.family]} saddr ${from.text} return`,
     ),
-    'counter drop',
+    ...recordAndDrop('refused'),
   ]
   const transit = [
     ...(firewalld ? [unlessRedirected] : []),
@@ -288,13 +297,16 @@ function routerChains({ closedFamilies, uplinks, uplinkMacs }: ForwardTableState
     'ct status dnat return',
     // The bridge of another agent on this host.
     'meta oifkind "bridge" oifname "starling*" return',
-    ...uplinks.map((link) => `iifname "${link}" oifname != "${link}" counter drop`),
+    ...uplinks.map((link) => `iifname "${link}" oifname != "${link}" goto unrouted`),
     // On an uplink that is a bridge, only the frame's destination tells a routed packet from a bridged one.
-    ...uplinkMacs.map((mac) => `ether daddr ${mac} counter drop`),
+    ...uplinkMacs.map((mac) => `ether daddr ${mac} goto unrouted`),
     'meta iifkind "bridge" return',
-    'counter drop',
+    'goto unrouted',
   ]
-  return [{ name: 'unrelated', rules }]
+  return [
+    { name: 'unrouted', rules: recordAndDrop('unrouted') },
+    { name: 'unrelated', rules },
+  ]
 }
 
 /** Surrounds firewalld's chain, whose priority is 10. firewalld accepts a connection's later packets by itself. */

@@ -3,14 +3,19 @@
  * much as three rules, and a rule cannot jump into another table.
  */
 
-import type { NftTableChain, NftTableContents, NftTableObjects } from './table.ts'
+import {
+  hostChainBases,
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableObjects,
+} from './table.ts'
 
 /** The `tenant` has its filter rules run by the chains of the `carrier`. */
 export type TableRole = 'carrier' | 'tenant'
 
 /**
- * Base chains of the same hook and priority become one, in which the tenant's rules come first. The tenant keeps its
- * NAT chains, which see only the first packet of a connection. The two tables must not use the same names.
+ * Base chains of the same hook and priority become one, in which the carrier's rules come first, so those must
+ * not end the chain for the tenant's packets. The tenant keeps its NAT chains, which see only the first packet of a connection. The two tables must not use the same names.
  */
 export function shareChains({
   carrier,
@@ -18,14 +23,29 @@ export function shareChains({
 }: Record<TableRole, NftTableContents>): Record<TableRole, NftTableContents> {
   const moved = objectsOfChainType(tenant, 'filter')
   const added = moved.chains.filter((chain) => !counterpartOf(chain, carrier))
-  const joined = carrier.chains.map((chain) => {
+  const joined = carrier.chains.flatMap((chain) => {
     const other = counterpartOf(chain, moved)
-    return other ? { ...chain, rules: [...other.rules, ...chain.rules] } : chain
+    return other ? joinChains(chain, other.rules) : chain
   })
   return {
     carrier: { ...carrier, sets: [...carrier.sets, ...moved.sets], chains: [...added, ...joined] },
     tenant: { ...tenant, ...objectsOfChainType(tenant, 'nat'), marker: /\b[ds]nat / },
   }
+}
+
+/** Every forwarded packet passes `prerouting`. One comparison with the bits that all its ports share gets most past it. */
+function joinChains(chain: NftTableChain, ofTenant: readonly string[]): NftTableChain[] {
+  const rules = [...chain.rules, ...ofTenant]
+  const ports = rules.map((rule) => Number(/^th dport (\d+) /.exec(rule)?.[1]))
+  if (chain.base !== hostChainBases.prerouting || ports.some(Number.isNaN))
+    return [{ ...chain, rules }]
+  const [first = 0] = ports
+  const mask = ports.reduce((common, port) => common & ~(port ^ first), 0xffff)
+  const name = `${chain.name}-ports`
+  return [
+    { name, rules },
+    { ...chain, rules: [`th dport & ${mask} == ${first & mask} goto ${name}`] },
+  ]
 }
 
 const counterpartOf = (

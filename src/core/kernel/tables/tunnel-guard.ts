@@ -76,11 +76,11 @@ const senderChainName = ({ text }: Address): string => `from_${text.replaceAll(/
 function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
   // A failed comparison of the port is the cheapest way past a rule, cheaper than a `return`.
   const toPort = `th dport ${port}`
-  const forUdp = (rules: readonly string[]) => rules.map((rule) => `udp dport ${port} ${rule}`)
+  const forUdp = (rules: readonly string[]) => rules.map((rule) => `meta l4proto udp ${rule}`)
   const output = {
     name: 'local-out',
     base: hostChainBases.output,
-    rules: [`${toPort} meta l4proto udp notrack`],
+    rules: [`${toPort} meta l4proto udp notrack accept`],
   }
   return [
     {
@@ -100,8 +100,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       name: 'guard',
       rules: forUdp([
         ...families.map((v) => `${nftKeywordByFamily[v]} saddr vmap @senders${v}`),
-        'drop',
-      ]),
+      ]).concat(`udp dport ${port} drop`),
     },
     { name: 'prerouting', base: hostChainBases.prerouting, rules: [`${toPort} goto arriving`] },
     { name: 'local-in', base: hostChainBases.input, rules: [`${toPort} goto guard`] },

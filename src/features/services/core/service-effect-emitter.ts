@@ -2,6 +2,7 @@
  * Emits the effects (requests for I/O) that services need. Each effect supersedes the previous one of the same type.
  */
 
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Family } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
@@ -56,12 +57,19 @@ export interface ConntrackCleanupRequest {
 
 export class ServiceEffectEmitter {
   readonly #context: AgentContext
+  readonly #kernel: Base['kernel']
   readonly #ruleset: ServiceRuleset
   readonly #lan: LanAddressPlanner
   readonly #lastEmitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
-  constructor(context: AgentContext, ruleset: ServiceRuleset, lan: LanAddressPlanner) {
+  constructor(
+    context: AgentContext,
+    kernel: Base['kernel'],
+    ruleset: ServiceRuleset,
+    lan: LanAddressPlanner,
+  ) {
     this.#context = context
+    this.#kernel = kernel
     this.#ruleset = ruleset
     this.#lan = lan
   }
@@ -76,6 +84,9 @@ export class ServiceEffectEmitter {
         leases.map((lease) => createTcpReadinessCheck(lease, labels.checkPort)),
       )
     const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
+    this.#kernel.surveyCheckedPorts(
+      containers.map(({ labels }) => labels.checkPort).filter((port) => port > 0),
+    )
     this.#emitIfChanged({ type: 'check-ports', checks })
     this.#emitIfChanged({ type: 'configure-bridge-ports', macs })
     this.#emitIfChanged({

@@ -157,7 +157,7 @@ class Services implements FeatureStateMachine {
     this.#ruleset = new ServiceRuleset(context, base, this.#backends, () =>
       this.#handleRulesApplied(),
     )
-    this.#effects = new ServiceEffectEmitter(context, this.#ruleset, this.#lan)
+    this.#effects = new ServiceEffectEmitter(context, base.kernel, this.#ruleset, this.#lan)
     this.#lookup = new ServiceLookup({
       directory,
       backends: this.#backends,

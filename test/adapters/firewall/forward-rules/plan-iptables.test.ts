@@ -3,42 +3,30 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { iptablesScriptFor } from '../../../../src/adapters/firewall/forward-rules/iptables-script.ts'
+import { isIptablesChainOf } from '../../../../src/adapters/firewall/forward-rules/own-chains.ts'
 import { planFilterTable } from '../../../../src/adapters/firewall/forward-rules/plan-iptables.ts'
-import { parseIptablesTable } from '../../../../src/adapters/firewall/iptables-variants.ts'
-import { usualRules } from '../../../e2e/drawn-firewalls/agent.ts'
+import { iptablesWith, usualState } from '../plan-inputs.ts'
 
 /** Returns the jumps that the agent inserts. Rules without `-A` belong to FORWARD. */
 function insertionsAmong(rules: readonly string[]): string[] {
-  const saveOutput = [
-    '*filter\n:INPUT ACCEPT\n:FORWARD DROP',
+  const variant = iptablesWith([
+    ':INPUT ACCEPT\n:FORWARD DROP',
     ...['DOCKER-USER', 'KUBE-SERVICES', 'KUBE-FORWARD', 'STARLING', 'other'].map(
       (chain) => `:${chain} -`,
     ),
     ...rules.map((rule) => (rule.startsWith('-A') ? rule : `-A FORWARD ${rule}`)),
-    'COMMIT',
-  ].join('\n')
-  const filter = parseIptablesTable(saveOutput, 'filter')
+  ])
   const wanted = planFilterTable({
     name: 'starling',
-    state: {
-      ...usualRules,
-      docker: undefined,
-      firewalld: undefined,
-      runtimeBridges: [],
-      closedFamilies: [],
-      usesMarks: true,
-      uplinkMacs: [],
-    },
-    variant: {
-      family: 4,
-      program: 'iptables',
-      saveOutput,
-      filter,
-      raw: parseIptablesTable('', 'raw'),
-    },
-    forwarding: 'none',
+    state: usualState,
+    variant,
+    snapshot: { forwarding: { 4: 'none', 6: 'none' }, outputs: { 4: [], 6: [] } },
   })
-  return iptablesScriptFor(filter, 'starling', wanted).filter((line) => line.startsWith('-I'))
+  return iptablesScriptFor(
+    variant.filter,
+    (chain) => isIptablesChainOf('starling', chain),
+    wanted,
+  ).filter((line) => line.startsWith('-I'))
 }
 
 for (const [targets, place] of [
