@@ -134,7 +134,8 @@ function deriveFirewallConfig(
   settings: BaseSettings,
   acceptedPrefixes: readonly Prefix[],
 ): FirewallConfig | undefined {
-  const { masquerade, openForward, noMasquerade, allowFrom } = settings
+  const { masquerade, openForward, noMasquerade } = settings
+  const allowFrom = settings.allowFrom.filter((each) => each !== 'any')
   if (!masquerade && !openForward && allowFrom.length === 0) return undefined
   return {
     masquerades: masquerade,

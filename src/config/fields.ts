@@ -28,7 +28,7 @@ import {
   reservedRangeParser,
   seedParser,
   simpleNameParser,
-  withNoneKeyword,
+  withKeyword,
 } from './parsers.ts'
 import { defaultSocketPath } from './socket-path.ts'
 
@@ -162,7 +162,7 @@ const subnetSettings = assignSettingsToGroup('Subnets', {
 })
 
 const hostNetworkSettings = assignSettingsToGroup('Host network', {
-  bridge: defineScalarSetting(withNoneKeyword(interfaceNameParser), {
+  bridge: defineScalarSetting(withKeyword('none', interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:
@@ -195,11 +195,11 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
       "Needs iptables and nft. The cluster's packets pass even where somebody drops them on purpose.",
     valueForNewHost: 'true',
   }),
-  allowFrom: defineListSetting(withNoneKeyword(prefixParser), 256, {
+  allowFrom: defineListSetting(withKeyword('any', withKeyword('none', prefixParser)), 256, {
     value: 'prefix',
-    defaultText: "whoever the host's firewall admits",
+    defaultText: 'any; starling up gives a new cluster none',
     about:
-      'Machines outside the cluster that may reach containers. `none`: nobody (docs/guides/outside-access.md).',
+      'Machines outside the cluster that may reach containers. `none`: nobody. `any`: whoever the firewall admits (docs/guides/outside-access.md).',
     tradeOffs: 'Needs nft. All other machines reach only published ports and LAN addresses.',
     sharedViaInvitation: 'optional',
   }),

@@ -8,6 +8,7 @@ import { parseKeyChange } from '../wire/cluster-key.ts'
 import { parseJson } from '../wire/files/json.ts'
 import { unquote } from '../wire/files/text.ts'
 import type { KeyOffer } from '../wire/key-history.ts'
+import { closedByDefaultFieldName, closedByDefaultSuffix } from './closed-by-default.ts'
 import { parseKeyChanges } from './key-changes.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
@@ -34,8 +35,13 @@ const invitationPrefix = 'starling-invitation:'
  * prefix, where older versions stop reading. They would refuse an unknown field.
  */
 export function encodeInvitation(values: RawSettingValues): string {
-  const { [keyLineFieldName]: line = [], ...fields } = Object.fromEntries(values)
-  const body = Buffer.from(JSON.stringify(fields)).toString('base64url')
+  const {
+    [keyLineFieldName]: line = [],
+    [closedByDefaultFieldName]: isClosed,
+    ...fields
+  } = Object.fromEntries(values)
+  const json = JSON.stringify(fields) + (isClosed ? closedByDefaultSuffix : '')
+  const body = Buffer.from(json).toString('base64url')
   return [body + checksumOf(body), ...line].map((part) => invitationPrefix + part).join('')
 }
 
@@ -66,14 +72,18 @@ export function parseInvitation(schema: SettingsSchema, input: string): RawSetti
   const isLineDamaged = line !== undefined && typeof parseKeyChange(line) === 'string'
   if (payload.slice(-8) !== checksumOf(body) || isLineDamaged)
     return refuse('the invitation is damaged or cut off')
-  const json = parseJson(Buffer.from(body, 'base64url').toString())
+  const decoded = Buffer.from(body, 'base64url').toString()
+  const json = parseJson(decoded)
   const data = 'value' in json && json.value
   if (!hasOnlySharedSettings(data, clusterWideSettingKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
     )
-  return new Map(Object.entries({ ...data, ...(line && { [keyLineFieldName]: [line] }) }))
+  const closure = decoded.endsWith(closedByDefaultSuffix) && { [closedByDefaultFieldName]: [] }
+  return new Map(
+    Object.entries({ ...data, ...closure, ...(line && { [keyLineFieldName]: [line] }) }),
+  )
 }
 
 const hasOnlySharedSettings = (

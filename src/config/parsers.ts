@@ -74,11 +74,14 @@ export function oneOf<const T extends string>(...choices: readonly T[]): Setting
   })
 }
 
-/** Extends `parser` to accept the word `none` in any letter case. The word is returned in lower case. */
-export const withNoneKeyword =
-  <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
+/** Extends `parser` to accept a keyword such as `none` in any letter case. The word is returned in lower case. */
+export const withKeyword =
+  <const Keyword extends string, T>(
+    keyword: Keyword,
+    parser: SettingParser<T>,
+  ): SettingParser<T | Keyword> =>
   (written) =>
-    written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
+    written.toLowerCase() === keyword ? { value: keyword } : parser(written)
 
 /** Accepts `true` or `false` in any case, because Python and spreadsheets write `True` and `TRUE`. */
 export const booleanParser: SettingParser<boolean> = (written) =>

@@ -65,8 +65,13 @@ export function validateSettings(
       'set clusterKeyFile, the key that this node offers',
     )
   }
-  if (parsed.allowFrom?.includes('none') && parsed.allowFrom.length > 1)
-    reportInvalid('allowFrom', 'allowFrom has both none and a prefix', 'keep one of them')
+  const keyword = parsed.allowFrom?.find((each) => typeof each === 'string')
+  if (keyword && parsed.allowFrom?.some((each) => each !== keyword))
+    reportInvalid(
+      'allowFrom',
+      `allowFrom has both ${keyword} and another value`,
+      'keep one of them',
+    )
   if (parsed.interface !== undefined && parsed.interface === parsed.bridge) {
     reportInvalid(
       'interface',

@@ -69,7 +69,7 @@ describe('an invitation', () => {
       assert.deepEqual(parseInvitation(settingsSchema, text), invitation)
   })
 
-  it('brings allowFrom to the next host, and tells none from unset', () => {
+  it('brings allowFrom to the next host, and tells none from any', () => {
     const allowedAfter = (...args: string[]) => {
       const made = parseInvitation(
         settingsSchema,
@@ -78,13 +78,40 @@ describe('an invitation', () => {
       assert.ok(typeof made !== 'string')
       return plan({ invitation: made }).config.firewall?.allowFrom?.map(({ text }) => text)
     }
-    assert.equal(allowedAfter(), undefined)
+    assert.deepEqual(allowedAfter(), [])
+    assert.equal(allowedAfter('--allow-from', 'any'), undefined)
     assert.deepEqual(allowedAfter('--allow-from', 'none'), [])
     assert.deepEqual(allowedAfter('--allow-from', '10.9.0.0/24,10.9.0.7/32,2001:db8::/32'), [
       '10.9.0.0/24',
       '2001:db8::/32',
     ])
-    assert.throws(() => allowedAfter('--allow-from', 'none,10.9.0.0/24'), /both none and a prefix/)
+    assert.throws(() => allowedAfter('--allow-from', 'none,10.9.0.0/24'), /both none and another/)
+  })
+
+  it('carries the default of allowFrom in a form that earlier versions overlook', () => {
+    const fieldsIn = (made: UpCommandPlan) => {
+      const body = buildJoinInvitation(made, ['10.0.1.70'], []).replace(/^.*:|.{8}$/g, '')
+      return Object.keys(JSON.parse(Buffer.from(body, 'base64url').toString()))
+    }
+    assert.ok(fieldsIn(plan({ args: ['--allow-from', 'none'] })).includes('allowFrom'))
+    const ofOpenCluster = fieldsIn(plan({ args: ['--allow-from', 'any'] }))
+    assert.ok(!ofOpenCluster.includes('allowFrom'))
+    assert.deepEqual(fieldsIn(applied()), ofOpenCluster)
+    const again = plan()
+    assert.equal(again.filesToCreate.size, 0)
+    assert.deepEqual(fieldsIn(again), ofOpenCluster)
+    assert.ok(again.isClosedByDefault)
+  })
+
+  it('of an existing cluster leaves the containers open, and so does a seed or a second up', () => {
+    const allowFromOf = (request: Partial<UpCommandRequest>) =>
+      plan(request).config.firewall?.allowFrom
+    assert.equal(allowFromOf({ invitation }), undefined)
+    assert.equal(allowFromOf({ args: ['--seed', '10.0.1.71', '--cluster-key', key] }), undefined)
+    const [settings = ''] = applied({ args: ['--allow-from', 'any'] }).filesToCreate.values()
+    assert.doesNotMatch(settings, /allowFrom/)
+    assert.equal(allowFromOf({}), undefined)
+    assert.equal(allowFromOf({ args: ['--allow-from', 'any'] }), undefined)
   })
 
   it('is refused wherever it is cut or changed', () => {

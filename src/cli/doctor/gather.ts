@@ -32,6 +32,7 @@ import {
   type TcpProbeResult,
 } from '../../adapters/host/probe.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
+import { isAllowFromSet } from '../../config/closed-by-default.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
@@ -127,7 +128,7 @@ export async function gatherFacts(
       seedAddresses,
     }),
     seeds,
-    unlimited: setup.valuesByKey.get('allowFrom')?.length
+    unlimited: isAllowFromSet(setup.valuesByKey.get('allowFrom'))
       ? []
       : await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
     reachability:

@@ -5,6 +5,7 @@ import type {
   KernelModules,
   ModuleAvailability,
 } from '../../adapters/doctor/modules.ts'
+import { isAllowFromSet } from '../../config/closed-by-default.ts'
 import { stringifySetting } from '../../config/config.ts'
 import type { EffectiveSetting } from '../../config/source.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
@@ -82,7 +83,7 @@ function moduleRequirementsOf({
       consequence: consequencesOfMissingModules.opening,
       isOptional: true,
     },
-    Boolean(valuesByKey.get('allowFrom')?.length) && {
+    isAllowFromSet(valuesByKey.get('allowFrom')) && {
       modules: tunnelFilterModules,
       consequence: 'containers get no addresses, because allowFrom cannot be enforced',
     },

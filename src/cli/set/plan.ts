@@ -1,6 +1,7 @@
 /** Computes the new settings file for `starling set`, and rejects changes that would keep the agent from starting. */
 
 import { readFile } from 'node:fs/promises'
+import { isAllowFromAny } from '../../config/closed-by-default.ts'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
 import { decodeSettingsFile, parseSettingsFromYaml } from '../../config/file.ts'
 import { didYouMean, flagNameOf } from '../../config/names.ts'
@@ -34,10 +35,8 @@ export function parseSettingEdits(
     const values = splitRawValues(rest.join('='), schema.fieldOf(key).list, key)
     if (values.every(({ text }) => text === ''))
       throw new CommandError('usage', `${key} has no value: write ${key}=VALUE, or --unset ${key}`)
-    add(
-      key,
-      values.map(({ text }) => text),
-    )
+    const texts = values.map(({ text }) => text)
+    add(key, isAllowFromAny(key, texts) ? undefined : texts)
   }
   // Allow unsetting an unknown name: it may be a typo in the file that keeps the agent from starting.
   for (const name of unset) add(findSettingKey(schema, name) ?? name, undefined)

@@ -3,6 +3,7 @@
  */
 
 import { resolveName } from '../../adapters/host/probe.ts'
+import { closedByDefaultFieldName } from '../../config/closed-by-default.ts'
 import { isExplicitlySet } from '../../config/config.ts'
 import {
   clusterWideSettingKeys,
@@ -43,6 +44,8 @@ export function buildJoinInvitation(
         unmaskedSettingValues(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, unmaskedSettingValues(plan, key)]))
+  if (plan.isClosedByDefault) values.set(closedByDefaultFieldName, [])
+  if (plan.isClosedByDefault || !plan.config.firewall?.allowFrom) values.delete('allowFrom')
   const { clusterKey = '', keyChanges, staged } = plan.config
   const { changes, line } = offerOfInvitation(
     { key: clusterKey, changes: keyChanges },

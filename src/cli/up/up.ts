@@ -233,7 +233,7 @@ async function warnOfOpenHost(
   if (await doStrangersReachContainers({ subnets, bridge, uplink }, ownTables))
     steps.print(
       'firewall',
-      'any machine that routes to this host can reach its containers -> --allow-from none closes them, or now: starling set allowFrom=none',
+      'any machine that routes to this host can reach its containers -> starling set allowFrom=none closes them',
     )
   const unrestricted = await findFamiliesWithOpenForwarding(ownTables)
   if (unrestricted.length > 0)
@@ -272,6 +272,11 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
     'firewall',
     `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opensForwarding)}`,
   )
+  if (plan.isClosedByDefault)
+    steps.print(
+      'firewall',
+      'allowFrom is none, so other machines reach only published ports; a host that joins with 0.4.0 or earlier stays open',
+    )
 }
 
 async function waitForWorkingNetwork(

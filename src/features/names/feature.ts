@@ -5,7 +5,7 @@ import {
   defineBooleanSetting,
   defineListSetting,
 } from '../../config/field.ts'
-import { makeParseError, type SettingParser, withNoneKeyword } from '../../config/parsers.ts'
+import { makeParseError, type SettingParser, withKeyword } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
@@ -31,7 +31,7 @@ const settings = assignSettingsToGroup('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     valueForNewHost: 'true',
   }),
-  dnsResolver: defineListSetting(withNoneKeyword(parseServerAddress), 3, {
+  dnsResolver: defineListSetting(withKeyword('none', parseServerAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
