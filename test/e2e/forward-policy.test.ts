@@ -55,9 +55,12 @@ test("the cluster's packets pass the policy without openForward, and the operato
     for (const command of ['announce', 'withdraw']) {
       await host.cli(command, '192.168.8.0/24')
       await until(`the rules follow ${command}`, async () => {
-        const rules = await runShellCommand(host, 'iptables -S')
-        const namesHosts = rules.includes('/32 ')
-        return !namesHosts && rules.includes('STARLING-PASS-FROM') === (command === 'announce')
+        const namesHosts = (await runShellCommand(host, 'iptables -S')).includes('/32 ')
+        const ruleset = await runShellCommand(host, 'nft list ruleset')
+        return (
+          !namesHosts &&
+          /set announced4 \{[^}]*192.168.8/.test(ruleset) === (command === 'announce')
+        )
       })
     }
 
@@ -185,6 +188,8 @@ test('with allowFrom, an uplink that is a bridge still bridges, but routes for n
     await startAgentWithoutEtc(host, ['--interface', 'br0', '--allow-from', 'none'])
     await waitUntilReady([host])
     assert.deepEqual(await reachableTargets(neighbour, targets), ['bridged'])
+    const status = (await host.cli('status')).stdout.replace(/\s+/g, ' ')
+    assert.ok(status.includes(`did not route for ${neighbour.address} `), status)
     await host.stopAgent()
     await startAgentWithoutEtc(host, ['--interface', 'br0'])
     await until('it routes without the setting', () => canPingAddress(neighbour, targets.routed))

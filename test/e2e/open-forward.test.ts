@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import {
   buildEarlierVersion,
   lastReleaseWithoutForwardTable,
+  latestReleaseCommit,
 } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
@@ -210,4 +211,40 @@ test("an upgrade replaces the last release's rules without losing a packet", (t)
       (await host.cli('explain', far.at(4, 9), near.at(4, 9), '--port', port)).stdout
     assert.match(await explain('25'), /WRONG +.*the firewall drops it/s)
     assert.doesNotMatch(await explain('80'), /drops it|what the firewall does/)
+  }))
+
+test('connections survive an upgrade from the release that marks each packet, and a downgrade', (t) =>
+  withLab('admitted-marks', async (lab) => {
+    const released = await buildEarlierVersion(latestReleaseCommit)
+    if (!released) return t.skip('the release is not in the history of this clone')
+    const [near, far] = await startHostPair(lab, { lan: 1 })
+    const { host } = near
+    const restart = async (marking: RegExp, program?: string) => {
+      await host.stopAgent()
+      await host.startAgent(
+        [...dualStackPoolFlags, '--open-forward', '--allow-from', 'none'],
+        program,
+      )
+      await until(
+        `the rules have ${marking}`,
+        async () =>
+          marking.test(await runShellCommand(host, 'nft list ruleset')) && isHealthy(host),
+      )
+    }
+    await runShellCommand(
+      host,
+      `set -e; nft 'table inet own { chain c { type filter hook forward priority 0; policy drop; }; }'
+      iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: near.at(4, 9), isUnprotected: true })}`,
+    )
+    await restart(/chain unmark/, released)
+    await until('the release has opened', () => canPing(far, near))
+    const stops = [
+      await far.container.startPinging(near.container),
+      await near.container.startPinging(far.container),
+    ]
+    await restart(/ct mark set/)
+    await restart(/chain unmark/, released)
+    for (const { sent, received } of await Promise.all(stops.map((stop) => stop())))
+      assert.equal(received, sent)
+    assert.doesNotMatch(await runShellCommand(host, 'iptables -S'), /connmark/)
   }))

@@ -17,9 +17,12 @@ import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startAgentWithDns } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/lab.ts'
+import { closedByDefaultFieldName } from '../../src/config/closed-by-default.ts'
+import { encodeInvitation } from '../../src/config/invitation.ts'
 import {
   addressesLeasedTo,
   routeDestinations,
+  runShellCommand,
   subnetOf,
   until,
   waitForConvergence,
@@ -75,13 +78,29 @@ export function testReleases(labName: string, commits: readonly ReleaseCommit[])
         meetThroughSeed,
       )
     }
-    if (!isLaterThan(commit, lastReleaseWithoutEncryption))
-      add('its agent knows no names, but passes them on', passNamesOn)
+    if (isLaterThan(commit, lastReleaseWithoutEncryption))
+      add('it takes the invitation of a cluster that is closed by default', takeInvitation)
+    else add('its agent knows no names, but passes them on', passNamesOn)
   }
 }
 
 const isLaterThan = (commit: ReleaseCommit, other: ReleaseCommit): boolean =>
   commitsOfPastReleases.indexOf(commit) < commitsOfPastReleases.indexOf(other)
+
+async function takeInvitation(lab: Lab, { released }: Release): Promise<void> {
+  const host = await lab.addHost()
+  const invitation = encodeInvitation(
+    new Map([
+      ['clusterKey', ['12'.repeat(32)]],
+      ['pool', ['10.200.0.0/14']],
+      ['seed', [host.address]],
+      [closedByDefaultFieldName, []],
+    ]),
+  )
+  const places = `STARLING_CONFIG=${host.directory}/starling.yaml STARLING_STATE_DIR=${host.directory}`
+  const up = `${process.execPath} ${released} up --join ${invitation} --dry-run`
+  assert.match(await runShellCommand(host, `${places} ${up} 2>&1 || true`), /10\.200\.0\.0\/14/)
+}
 
 async function routeAndReplace(lab: Lab, { commit, released }: Release): Promise<void> {
   const hosts: LabHost[] = []

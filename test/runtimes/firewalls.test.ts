@@ -99,6 +99,14 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       assert.match(await h2.sh(joinLine), / 2 of 2 paths passed/)
       await startContainers()
       await assertClusterWorks()
+      await h1.sh(`${run} --name checked ${ofCluster} -l starling.address=auto \\
+        -l starling.check=8080 web httpd -f -p 8080 -h /www`)
+      const advice = await adviceFor(h1, 'outgoing-closed')
+      assert.match(advice, /^ufw allow out on starling0 to any port 8080/)
+      await h1.sh(advice)
+      await eventually(h2, `docker exec ${web2} ${fetch('checked:8080')}`)
+      await allIsWell()
+      await h1.sh('ufw delete allow out on starling0 to any port 8080 proto tcp')
       await takeDown()
       // The reload has also activated the operator's permanent rule.
       await h2.sh('firewall-cmd --remove-port=7873/udp')
@@ -153,6 +161,9 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
     await step(
       'strangers reach only published ports, unless the operator admits them',
       async () => {
+        await assertStrangersStayOut()
+        await onBoth((host) => host.sh('starling set allowFrom=any'))
+        await assertClusterWorks()
         await assertStrangersStayOut()
         const rule = `allow from ${sites[0].lan} to 10.48.0.0/12 port 80`
         await h1.sh(`ufw route ${rule}`)

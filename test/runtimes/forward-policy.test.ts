@@ -109,7 +109,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     })
 
     const printed = await h1.sh(
-      `starling up ${poolFlags.join(' ')} --dns-resolver none --announce ${networkBehindHost}`,
+      `starling up ${poolFlags.join(' ')} --allow-from any --dns-resolver none --announce ${networkBehindHost}`,
     )
     const key = await h1.sh('cat /etc/starling/cluster.key')
     await h2.startAgent(['--seed', h1.host.address, '--cluster-key', key, ...poolFlags])
@@ -134,7 +134,7 @@ test('a host with Docker routes for strangers only as it would without starling'
 
     await t.test('after starling up, and after a reboot', async () => {
       assert.doesNotMatch(printed, /no firewall limits/)
-      assert.match(printed, /any machine .* can reach its containers .*--allow-from\s+none/s)
+      assert.match(printed, /any machine .* can reach its containers .*allowFrom=none/s)
       await assertClusterWorks()
       await assertClosed(ofH2)
       await reboot()

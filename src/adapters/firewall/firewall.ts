@@ -48,7 +48,7 @@ import { surveyHostFirewall } from './survey.ts'
 import { createTableWriter } from './table-writer.ts'
 
 export interface FirewallOptions
-  extends Pick<ForwardRuleInstallerOptions, 'expectsDocker' | 'isGuess'> {
+  extends Pick<ForwardRuleInstallerOptions, 'expectsDocker' | 'isGuess' | 'isDryRun'> {
   readonly name: string
   readonly ownTables: readonly NftTableDefinition[]
   readonly clock: Clock
@@ -70,11 +70,11 @@ export function createFirewall({
   ownTables,
   clock,
   listen,
-  write: dryWrite,
+  write = runProgram,
+  isDryRun,
   expectsDocker = isDockerEnabledAtBoot(),
   isGuess,
 }: FirewallOptions): Firewall {
-  const write = dryWrite ?? runProgram
   let changed = (): void => {}
   let listener: NftListener | undefined
   let isStopped = false
@@ -118,7 +118,7 @@ export function createFirewall({
     name,
     ownTables,
     writeTable: writeForwardTable,
-    isDryRun: dryWrite !== undefined,
+    isDryRun,
     expectsDocker,
     isGuess,
     // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
@@ -261,7 +261,7 @@ export function createFirewall({
       isStopped = true
       schedulePrespawn()
       managedTables.stop()
-      if (!dryWrite) await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
+      if (!isDryRun) await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
       await stopListening()
     },
   }

@@ -272,11 +272,12 @@ async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<
     'firewall',
     `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opensForwarding)}`,
   )
-  if (plan.isClosedByDefault)
-    steps.print(
-      'firewall',
-      'allowFrom is none, so other machines reach only published ports; a host that joins with 0.4.0 or earlier stays open',
-    )
+  if (!plan.isClosedByDefault) return
+  steps.print('firewall', 'allowFrom is none, so other machines reach only published ports')
+  steps.print(
+    'firewall',
+    'a host that joins with version 0.4.0 or earlier does not get that setting',
+  )
 }
 
 async function waitForWorkingNetwork(

@@ -79,6 +79,7 @@ export async function simulateAgentStart(
     clock: systemClock,
     // Record firewall scripts instead of running them. Keep only the latest script for each table or chain. A script's
     // first line names its table or chain, so that line is part of the key.
+    isDryRun: true,
     write: async (commandLine, input = '') =>
       recordCommand(
         [...commandLine, input.split('\n')[0]].join(' '),

@@ -146,3 +146,21 @@ test("the command for a port respects the operator's own rules", () => {
   assert.match(commandFor(`-p udp -j DROP; ${ufw}`) ?? '', /^iptables -I INPUT/)
   assert.equal(commandFor(`${ufw}; -A ufw-user-input -p udp --dport 4790 -j DROP`), undefined)
 })
+
+test("a rule for the other hosts' subnets blocks the cluster only if it names them all", () => {
+  const blockageWith = (source: string) => {
+    const rules = `-s ${source} -j DROP; -j ACCEPT`
+    const site = {
+      bridge: 'starling0',
+      pools: [parsePrefixOrThrow('172.16.0.0/12')],
+      subnets: [parsePrefixOrThrow('172.16.0.0/22')],
+      opens: true,
+      peers: [],
+    }
+    const remoteSubnets = ['172.16.8.0/22', '172.16.12.0/22'].map(parsePrefixOrThrow)
+    const request = { site, needs: [], links: ['eth0'], outer: [], remoteSubnets }
+    return analyseFirewall(new Map([[4, dropping('FORWARD', rules)]]), request).blockage?.rule
+  }
+  assert.match(blockageWith('172.16.8.0/21') ?? '', /-s 172.16.8.0\/21 -j DROP/)
+  assert.equal(blockageWith('172.16.8.0/22'), undefined)
+})

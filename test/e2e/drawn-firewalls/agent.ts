@@ -60,33 +60,48 @@ export interface AgentReport {
   readonly table: ForwardTableState | undefined
 }
 
-/** Starts the adapter, lets it write its rules until nothing changes, and stops it. Undefined removes the rules. */
-export async function runAgent(desired: DesiredForwardRules | undefined): Promise<AgentReport> {
+export interface RunningAgent extends AsyncDisposable {
+  /** Lets the adapter write its rules until nothing changes. Undefined removes the rules. */
+  settle(desired: DesiredForwardRules | undefined): Promise<AgentReport>
+}
+
+export function startAgent({ expectsDocker = false } = {}): RunningAgent {
   const writes: string[] = []
   const firewall = createFirewall({
     name: 'starling',
     ownTables: starlingNftTables,
     clock: realClock,
+    expectsDocker,
     listen: (handlers) => new NftablesListener(handlers),
     write(words, input = '') {
       writes.push(input)
       return runProgram(words, input)
     },
   })
-  await using _firewall = { [Symbol.asyncDispose]: firewall.stop }
-  // Removing a saved copy of our chains can make a table readable for iptables again, which takes a second round.
-  for (let round = 1; round === 1 || writes.splice(0).length > 0; round += 1) {
-    const { error } = await firewall.reconcile({ resource: 'opening', desired })
-    assert.equal(error, undefined, `${error}\n${writes.at(-1)}`)
-    assert.ok(round < 3 || writes.length === 0, `the agent keeps writing:\n${writes.join('\n')}`)
+  async function settle(desired: DesiredForwardRules | undefined): Promise<AgentReport> {
+    // Removing a saved copy of our chains can make a table readable for iptables again, which takes a second round.
+    for (let round = 1; round === 1 || writes.splice(0).length > 0; round += 1) {
+      const { error } = await firewall.reconcile({ resource: 'opening', desired })
+      assert.equal(error, undefined, `${error}\n${writes.at(-1)}`)
+      assert.ok(round < 3 || writes.length === 0, `the agent keeps writing:\n${writes.join('\n')}`)
+    }
+    const request = desired && { site, needs: needsOf(desired), links: desired.uplinks, outer: [] }
+    // Ending the survey discards the cached rules, whose age would otherwise depend on the clock.
+    await firewall.reconcile({ resource: 'survey', desired: undefined })
+    const { findings } = await firewall.reconcile({ resource: 'survey', desired: request })
+    const { blockage, filteringRules = [], dockerRules = [] } = findings ?? {}
+    return {
+      namedRules: [...(blockage ? [blockage.rule] : []), ...filteringRules, ...dockerRules],
+      table: firewall.lastWrittenTables().forward,
+    }
   }
-  const request = desired && { site, needs: needsOf(desired), links: desired.uplinks, outer: [] }
-  const { findings } = await firewall.reconcile({ resource: 'survey', desired: request })
-  const { blockage, filteringRules = [], dockerRules = [] } = findings ?? {}
-  return {
-    namedRules: [...(blockage ? [blockage.rule] : []), ...filteringRules, ...dockerRules],
-    table: firewall.lastWrittenTables().forward,
-  }
+  return { settle, [Symbol.asyncDispose]: firewall.stop }
+}
+
+/** Starts the adapter, lets it settle, and stops it. */
+export async function runAgent(desired: DesiredForwardRules | undefined): Promise<AgentReport> {
+  await using agent = startAgent()
+  return await agent.settle(desired)
 }
 
 export const needsOf = ({ allowFrom = [] }: DesiredForwardRules): FirewallNeed[] => [

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { entryAddressOf } from '../../../src/core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../../../src/core/ip/prefix.ts'
-import { families } from '../../../src/core/kernel/tables/table.ts'
 import type { Packet } from '../../../src/core/paths/explain/lookup.ts'
 import {
   type AgentReport,
@@ -13,6 +12,16 @@ import {
   startExplaining,
   usualRules,
 } from './agent.ts'
+import {
+  allCalls,
+  calls,
+  expect,
+  expectSame,
+  isOpenToOthers,
+  measureCalls,
+  nameOf,
+  type Outcomes,
+} from './calls.ts'
 import type { HostFirewall } from './host-firewall.ts'
 import {
   addressOf,
@@ -21,42 +30,9 @@ import {
   type Machine,
   machines,
   type Network,
-  type Outcome,
   sh,
 } from './network.ts'
-import { isBlanket, type Ruleset, services, withoutBlankets } from './rulesets.ts'
-
-const callsBetween = (clients: readonly Machine[], servers: readonly Machine[]): Call[] =>
-  clients.flatMap((client) =>
-    servers
-      .filter((server) => server !== client)
-      .flatMap((server) =>
-        families.flatMap((family) =>
-          services.map((service): Call => {
-            const protocol = service.startsWith('tcp') ? 'tcp' : 'udp'
-            return { client, server, family, protocol, port: Number(service.slice(4)) }
-          }),
-        ),
-      ),
-  )
-
-const members = ['direct', 'tunnelled', 'peer'] as const
-const strangers = ['neighbour', 'printer', 'internet', 'branch', 'office', 'laptop'] as const
-const others = ['neighbour', 'office', 'laptop', 'bystander'] as const
-
-const calls = {
-  cluster: [...callsBetween(members, ['container']), ...callsBetween(['container'], members)],
-  inbound: callsBetween(strangers, ['container']),
-  toService: callsBetween(strangers, ['service']),
-  transit: callsBetween(strangers, ['direct', 'tunnelled']),
-  published: callsBetween(strangers, ['published']),
-  outbound: callsBetween(['container'], strangers),
-  dockers: callsBetween(['container', 'bystander'], ['container', 'bystander']),
-  unrelated: callsBetween(others, others),
-}
-const allCalls = Object.values(calls).flat()
-
-type Outcomes = (call: Call) => Outcome & { readonly arrives: boolean }
+import { isBlanket, type Ruleset, withoutBlankets } from './rulesets.ts'
 
 /** The kernel's verdicts without starling's rules. */
 interface References {
@@ -77,14 +53,7 @@ export async function checkRuleset(
 ): Promise<void> {
   const hasDockerUser = drawn.docker && drawn.docker !== 'nftables'
   const ruleset = hasDockerUser ? drawn : { ...drawn, dockerUser: [] }
-  const measure = async (): Promise<Outcomes> => {
-    const outcomes = await network.tryCalls(allCalls)
-    const byName = new Map(allCalls.map((call, at) => [nameOf(call), outcomes[at]]))
-    return (call) => {
-      const outcome = byName.get(nameOf(call)) as Outcome
-      return { ...outcome, arrives: outcome.arrivedFrom !== undefined }
-    }
-  }
+  const measure = () => measureCalls(network)
   const measureWith = (each: Ruleset) => {
     host.load(each)
     return measure()
@@ -178,6 +147,11 @@ function checkClosed(when: string, now: Outcomes, references: References): void 
     [...calls.outbound, ...unlisted(calls.published)],
     (call) => !now(call).arrives || named(call).arrives,
   )
+  expect(
+    `${when}, containers get no further than the host or the default network`,
+    calls.outbound,
+    (call) => !now(call).arrives || before(call).arrives || isOpenToOthers(call, before),
+  )
   if (ruleset.dockerUser?.length && ruleset.firewall.startsWith('iptables'))
     expect(
       `${when}, DOCKER-USER limits published ports`,
@@ -188,14 +162,19 @@ function checkClosed(when: string, now: Outcomes, references: References): void 
     expect(`${when}, Docker's networks stay apart`, calls.dockers, (call) => !now(call).arrives)
   expectSame(
     `${when}, other packets`,
-    [...calls.unrelated, ...(allowFrom ? [] : calls.transit)],
+    [
+      ...calls.unrelated,
+      ...calls.ofHost,
+      ...calls.ofBystander,
+      ...(allowFrom ? [] : calls.transit),
+    ],
     now,
     before,
   )
 }
 
 function checkOpen(now: Outcomes, references: References, { namedRules }: AgentReport): void {
-  const { ruleset, allowFrom, operator, named } = references
+  const { ruleset, allowFrom, operator, before, named } = references
   const { firewall, docker, rules, dockerUser = [] } = ruleset
   // Only DOCKER-USER, and a chain of nftables that lets most packets pass, may filter the cluster.
   const mayFilter =
@@ -213,7 +192,7 @@ function checkOpen(now: Outcomes, references: References, { namedRules }: AgentR
   if (![...rules, ...dockerUser].some(isBlanket))
     expect(
       'a blanket refusal is passed',
-      [...calls.outbound, ...calls.published],
+      [...calls.outbound.filter((call) => isOpenToOthers(call, before)), ...calls.published],
       (call) =>
         (now(call).arrives || !named(call).arrives) &&
         (now(call).isAnswered || !named(call).isAnswered),
@@ -288,20 +267,3 @@ async function checkExplanations(
       )
   }
 }
-
-const nameOf = ({ client, server, family, protocol, port }: Call): string =>
-  `${client} to ${server}, IPv${family} ${protocol}/${port}`
-
-function expect(what: string, all: readonly Call[], holds: (call: Call) => boolean): void {
-  const faults = all.filter((call) => !holds(call)).map(nameOf)
-  assert.ok(faults.length === 0, `${what}: not for ${faults.length} calls, such as ${faults[0]}`)
-}
-
-const expectSame = (when: string, all: readonly Call[], now: Outcomes, then: Outcomes): void =>
-  expect(
-    `${when}, the verdicts are the same`,
-    all,
-    (call) =>
-      now(call).arrivedFrom === then(call).arrivedFrom &&
-      now(call).isAnswered === then(call).isAnswered,
-  )

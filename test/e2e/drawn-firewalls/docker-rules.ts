@@ -3,7 +3,7 @@
 import type { Family } from '../../../src/core/ip/address.ts'
 import { families, nftKeywordByFamily } from '../../../src/core/kernel/tables/table.ts'
 import { iptablesLines, logdropLines } from './languages.ts'
-import { addressOf, sh } from './network.ts'
+import { addressOf, type Machine, machines, sh } from './network.ts'
 import type { Ruleset } from './rulesets.ts'
 
 const bridges = ['docker0', 'starling0']
@@ -12,7 +12,10 @@ const established = '-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT'
 export const iptablesOf = ({ firewall }: Ruleset, family: Family): string =>
   `ip${family === 4 ? '' : 6}tables-${firewall === 'iptables-legacy' ? 'legacy' : 'nft'}`
 
-/** Adds Docker's rules, if the ruleset has Docker, and the operator's rules in DOCKER-USER. */
+/**
+ * Adds Docker's rules, if the ruleset has Docker, and the operator's rules in DOCKER-USER. Like a restart of dockerd,
+ * it replaces those of Docker's rules that are there, and keeps an existing DOCKER-USER.
+ */
 export function addDockerRules(ruleset: Ruleset): void {
   const { docker, dockerUser = [] } = ruleset
   if (docker === 'nftables') sh('nft -f -', families.map(tableOfDocker29).join(''))
@@ -20,25 +23,31 @@ export function addDockerRules(ruleset: Ruleset): void {
   for (const family of families) {
     const isOld = docker === '28, old network'
     const hasRaw = isOld || docker === '28'
+    const saved = sh(`${iptablesOf(ruleset, family)}-save`)
+    const replacing = (line: string): string[] => {
+      const [, rule] = /^-[AI] ((?:FORWARD|PREROUTING) .*)/.exec(line) ?? []
+      return rule && saved.includes(`-A ${rule}\n`) ? [`-D ${rule}`, line] : [line]
+    }
+    const user = [
+      ...(saved.includes(':LOGDROP ') ? [] : logdropLines),
+      ':DOCKER-USER -',
+      ...iptablesLines('DOCKER-USER', dockerUser, family),
+      ...(docker === '20.10' ? ['-A DOCKER-USER -j RETURN'] : []),
+    ]
+    const dropTo = (machine: Machine) =>
+      `-A PREROUTING -d ${addressOf(machine, family).text}/${family === 4 ? 32 : 128} ! -i ${machines[machine][1]} -j DROP`
     const lines = [
       '*filter',
       ...(docker === '20.10' ? rulesOfDocker20 : []),
       ...(hasRaw ? rulesOfDocker28(isOld ? 'DROP' : 'ACCEPT') : []),
-      ...logdropLines,
-      ':DOCKER-USER -',
-      ...iptablesLines('DOCKER-USER', dockerUser, family),
-      ...(docker === '20.10' ? ['-A DOCKER-USER -j RETURN'] : []),
+      ...(saved.includes(':DOCKER-USER ') ? [] : user),
       '-I FORWARD -j DOCKER-USER',
       'COMMIT\n*raw',
-      ...(hasRaw
-        ? [`-A PREROUTING -d ${addressOf('bystander', family).text} ! -i docker0 -j DROP`]
-        : []),
-      ...(isOld
-        ? [`-A PREROUTING -d ${addressOf('container', family).text} ! -i starling0 -j DROP`]
-        : []),
+      ...(hasRaw ? [dropTo('bystander')] : []),
+      ...(isOld ? [dropTo('container')] : []),
       'COMMIT\n',
     ]
-    sh(`${iptablesOf(ruleset, family)}-restore --noflush`, lines.join('\n'))
+    sh(`${iptablesOf(ruleset, family)}-restore --noflush`, lines.flatMap(replacing).join('\n'))
   }
 }
 
@@ -78,7 +87,9 @@ const rulesOfDocker28 = (forStrangers: 'ACCEPT' | 'DROP'): string[] => [
 
 const tableOfDocker29 = (
   family: Family,
-): string => `table ${nftKeywordByFamily[family]} docker-bridges {
+): string => `table ${nftKeywordByFamily[family]} docker-bridges
+delete table ${nftKeywordByFamily[family]} docker-bridges
+table ${nftKeywordByFamily[family]} docker-bridges {
   chain filter-forward-in__docker0 { ct state established,related accept; iifname docker0 accept; drop; }
   chain filter-forward-in__starling0 { accept; }
   ${bridges.map((link) => `chain filter-forward-out__${link} { accept; }`).join('\n')}

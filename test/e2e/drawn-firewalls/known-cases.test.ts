@@ -4,12 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import type { DesiredForwardRules } from '../../../src/core/kernel/resources.ts'
-import { rerunInNamespace } from '../../adapters/netlink/in-namespace.ts'
 import { needsOf, openFirewall, runAgent, usualRules } from './agent.ts'
 import { checkRuleset } from './check-ruleset.ts'
-import { HostFirewall } from './host-firewall.ts'
+import { checkSequence } from './check-sequence.ts'
+import { HostFirewall, rerunOffline } from './host-firewall.ts'
 import { inBothFamilies, type Machine, Network, sh } from './network.ts'
 import type { Match, Rule, Ruleset } from './rulesets.ts'
+import type { Sequence } from './sequences.ts'
 
 const rule = (field: Match['field'], value: string, verdict: Rule['verdict']): Rule => ({
   matches: [{ field, value: value.replace('!', ''), isNegated: value.startsWith('!') }],
@@ -54,7 +55,22 @@ const rulesets: Readonly<Record<string, Ruleset>> = {
   'firewalld runs with Docker': { ...firewalld, docker: '28' },
 }
 
-if (await rerunInNamespace(import.meta.url))
+const closed: Ruleset = { ...open, docker: '28', allowFrom: [] }
+
+const sequences: Readonly<Record<string, Sequence>> = {
+  'a ban by ipset': {
+    ruleset: { firewall: 'ufw', rules: [], refusal: 'policy', docker: '28' },
+    steps: ['rewrite bans'],
+  },
+  'a kill switch': { ruleset: closed, steps: ['raise a kill switch'] },
+  'a mesh VPN': { ruleset: closed, steps: ['start a mesh VPN'] },
+  'a flush and a restart of dockerd without an agent': {
+    ruleset: closed,
+    steps: ['stop the agent', 'flush ruleset', 'restart dockerd'],
+  },
+}
+
+if (await rerunOffline(import.meta.url))
   test('starling opens only what the cluster needs', async (t) => {
     await using network = new Network()
     await using host = new HostFirewall()
@@ -232,9 +248,53 @@ if (await rerunInNamespace(import.meta.url))
       }
     })
 
+    const running = (['direct', 'laptop'] as const).map(
+      (client) => ({ client, server: 'container', family: 4, protocol: 'udp', port: 53 }) as const,
+    )
+    const withVpn = { ...usualRules, allowFrom: inBothFamilies('10.0.9.0/24') }
+    const lockedOut = { ...withVpn, cluster: inBothFamilies('10.48.2.0/24') }
+    for (const [event, ended, act] of [
+      ['a lock-out', ['direct'], () => runAgent(lockedOut)],
+      ['a shorter allowFrom', ['laptop'], () => runAgent({ ...withVpn, allowFrom: [] })],
+      [
+        'a rule in DOCKER-USER',
+        ['direct'],
+        () => sh('iptables-nft -I DOCKER-USER -i eth0 -j DROP'),
+      ],
+      ['a new host', [], () => runAgent({ ...withVpn, cluster: inBothFamilies('10.48.0.0/20') })],
+    ] as const)
+      await t.test(
+        `${event} ends the running connections of: ${ended[0] ?? 'nobody'}`,
+        async () => {
+          await start({ ...open, docker: '28' }, '', withVpn)
+          await network.tryCalls(running)
+          assert.ok((await network.continueCalls(running)).every(({ isAnswered }) => isAnswered))
+          await act()
+          const outcomes = await network.continueCalls(running)
+          const stopped = running.filter((_, at) => !outcomes[at]?.arrivedFrom)
+          assert.deepEqual(
+            stopped.map(({ client }) => client),
+            ended,
+          )
+        },
+      )
+
+    await t.test('strangers stay out while iptables cannot be read', async () => {
+      const ruleset = { ...open, docker: '28', rules: [rule('fromSet', 'banned', 'drop')] } as const
+      host.load(ruleset)
+      using _ = host.withoutCapability('net_raw')
+      await assert.rejects(runAgent(usualRules), /iptables-nft-save/)
+      assert.deepEqual(await answered(['internet', 'office', 'peer'], 'container'), ['peer'])
+    })
+
+    for (const [name, sequence] of Object.entries(sequences))
+      await t.test(`after ${name}`, () => checkSequence(sequence, host, network))
+
     await t.test('among 1,024 hosts the rules are the same', async () => {
       await start({ ...open, refusal: 'drop', docker: '28' }, '', { allowFrom: [] })
-      const rules = () => sh('nft --terse --stateless list ruleset')
+      // The lower bytes of a connection's mark depend on the sets.
+      const rules = () =>
+        sh('nft --terse --stateless list ruleset').replace(/(?<=0x8[23])\w{6}/g, '')
       const few = rules()
       const hosts = Array.from(
         { length: 1_024 },

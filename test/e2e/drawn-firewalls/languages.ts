@@ -48,12 +48,14 @@ export const logdropLines = [
 ]
 
 export function formatIptables(ruleset: Ruleset, family: Family): string {
-  const { refusal, isNested } = ruleset
+  const { refusal, isNested, output } = ruleset
   const rejects = ['-p tcp -j REJECT --reject-with tcp-reset', '-p udp -j REJECT', '-j REJECT']
   return [
     '*filter',
     `:FORWARD ${refusal === 'policy' ? 'DROP' : 'ACCEPT'}`,
+    `:OUTPUT ${output?.refuses ? 'DROP' : 'ACCEPT'}`,
     ...logdropLines,
+    ...iptablesLines('OUTPUT', output?.rules ?? [], family),
     ...iptablesLines('FORWARD', forwardRulesOf(ruleset), family),
     ...(refusal === 'each protocol' ? rejects : []).map(
       (rule) => `-A FORWARD${isNested ? '_0' : ''} ${rule}`,
@@ -63,7 +65,7 @@ export function formatIptables(ruleset: Ruleset, family: Family): string {
 }
 
 export function formatNftables(ruleset: Ruleset): string {
-  const { refusal } = ruleset
+  const { refusal, output } = ruleset
   const format = ({ field, value, isNegated }: Match, v: Family): string => {
     const not = isNegated ? '!= ' : ''
     const ip = nftKeywordByFamily[v]
@@ -103,7 +105,9 @@ export function formatNftables(ruleset: Ruleset): string {
     ),
     'chain logdrop { limit rate 1/hour log; counter drop; }',
     `chain routed { type filter hook forward priority 0; policy ${refusal === 'policy' ? 'drop' : 'accept'}; }`,
+    `chain sent { type filter hook output priority 0; policy ${output?.refuses ? 'drop' : 'accept'}; }`,
     '}',
+    ...linesOf('sent', output?.rules ?? []),
     ...linesOf('routed', forwardRulesOf(ruleset)),
     ...(refusal === 'each protocol' ? rejects : []).map(
       (rule) => `add rule inet own routed ${rule}`,
@@ -125,7 +129,7 @@ type SimpleRule = Partial<Record<Match['field'], string>> & {
 }
 
 /** Leaves out negations, states, marks and own chains. */
-const simpleRulesOf = ({ rules }: Ruleset): SimpleRule[] =>
+const simpleRulesOf = ({ rules }: Pick<Ruleset, 'rules'>): SimpleRule[] =>
   rules.flatMap(({ matches, verdict }) => {
     const plain = matches.filter(
       ({ field, isNegated }) => field !== 'state' && field !== 'mark' && !isNegated,
@@ -138,14 +142,18 @@ const simpleRulesOf = ({ rules }: Ruleset): SimpleRule[] =>
   })
 
 export function formatUfwRules(ruleset: Ruleset): string {
-  const commands = simpleRulesOf(ruleset)
+  const commands = [
+    ...simpleRulesOf(ruleset).map((rule) => ({ ...rule, isRouted: true })),
+    ...simpleRulesOf(ruleset.output ?? { rules: [] }).map((rule) => ({ ...rule, isRouted: false })),
+  ]
     .filter(({ fromSet, toSet }) => !fromSet && !toSet)
-    .flatMap(({ iif, oif, from, to, port, verdict }) =>
+    .flatMap(({ iif, oif, from, to, port, verdict, isRouted }) =>
       families.map((v) =>
         [
-          `ufw route ${{ accept: 'allow', drop: 'deny', reject: 'reject' }[verdict]}`,
+          isRouted ? 'ufw route' : 'ufw',
+          { accept: 'allow', drop: 'deny', reject: 'reject' }[verdict],
           iif && `in on ${iif}`,
-          oif && `out on ${oif}`,
+          oif ? `out on ${oif}` : isRouted ? '' : 'out',
           `from ${from ? inFamily(from, v) : 'any'} to ${to ? inFamily(to, v) : 'any'}`,
           port?.replace(/(.*)\/(.*)/, 'port $2 proto $1'),
         ].join(' '),

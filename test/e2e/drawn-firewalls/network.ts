@@ -60,13 +60,13 @@ export interface Outcome {
   readonly isAnswered: boolean
 }
 
-/** Runs a script with the same programs as the firewall adapter. */
+/** Runs a script with the same programs as the firewall adapter, but with all capabilities. */
 export const sh = (script: string, input = ''): string =>
   execFileSync('sh', ['-ec', script], {
     input,
     encoding: 'utf8',
     stdio: 'pipe',
-    env: environmentForChildPrograms,
+    env: { ...environmentForChildPrograms, AS_UNIT: '' },
   })
 
 /**
@@ -131,6 +131,11 @@ export class Network implements AsyncDisposable {
   /** Sends the first packet of each call, and answers those that arrive. */
   tryCalls(calls: readonly Call[]): Promise<Outcome[]> {
     sh('conntrack -F')
+    return this.continueCalls(calls)
+  }
+
+  /** Sends further packets on the connections of the same list of calls. */
+  continueCalls(calls: readonly Call[]): Promise<Outcome[]> {
     return Promise.all(calls.map((call, at) => this.#tryCall(call, 40_000 + at)))
   }
 

@@ -5,17 +5,16 @@
  */
 
 import { test } from 'node:test'
-import { rerunInNamespace } from '../../adapters/netlink/in-namespace.ts'
 import { randomSeed } from '../../seed.ts'
 import { checkRuleset } from './check-ruleset.ts'
-import { HostFirewall } from './host-firewall.ts'
+import { HostFirewall, rerunOffline } from './host-firewall.ts'
 import { Network } from './network.ts'
 import { drawRulesets } from './rulesets.ts'
 
 const count = Number(process.env.RULESETS || 20)
 const only = process.env.ONLY?.split(',').map(Number)
 
-if (await rerunInNamespace(import.meta.url))
+if (await rerunOffline(import.meta.url))
   test('starling opens only what the cluster needs', async (t) => {
     await using network = new Network()
     await using host = new HostFirewall()

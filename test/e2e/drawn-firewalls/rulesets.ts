@@ -28,6 +28,8 @@ export interface Ruleset {
   readonly refusal: 'none' | 'policy' | 'drop' | 'reject' | 'logdrop' | 'new' | 'each protocol'
   /** True if the forward chain only jumps to a chain with all the rules. */
   readonly isNested?: boolean
+  /** The rules for the host's own packets. firewalld has none. */
+  readonly output?: { readonly rules: readonly Rule[]; readonly refuses: boolean } | undefined
   readonly docker?: '20.10' | '28' | '28, old network' | 'nftables' | undefined
   readonly dockerUser?: readonly Rule[]
   readonly allowFrom?: readonly string[] | undefined
@@ -81,6 +83,18 @@ const rule = fc.oneof(
   { arbitrary: fc.record({ matches, verdict: fc.constantFrom(...verdicts) }), weight: 5 },
   ownChain,
 )
+const outputRule = fc.record({
+  matches: fc.uniqueArray(
+    fc.oneof(
+      matchOn('oif', ['eth0', 'eth1', 'wg0']),
+      matchOn('to', prefixes),
+      matchOn('port', services),
+      matchOn('toSet', Object.keys(sets)),
+    ),
+    { minLength: 1, maxLength: 2, selector: ({ field }) => field },
+  ),
+  verdict: fc.constantFrom(...verdicts),
+})
 const established: Rule = {
   matches: [{ field: 'state', value: 'related,established' }],
   verdict: 'accept',
@@ -103,6 +117,10 @@ const ruleset: fc.Arbitrary<Omit<Ruleset, 'firewall'>> = fc.record({
     'each protocol',
   ),
   isNested: rarely,
+  output: fc.option(
+    fc.record({ rules: fc.array(outputRule, { maxLength: 3 }), refuses: fc.boolean() }),
+    { nil: undefined, freq: 2 },
+  ),
   docker: fc.option(fc.constantFrom('20.10', '28', '28', '28, old network', 'nftables'), {
     nil: undefined,
     freq: 2,

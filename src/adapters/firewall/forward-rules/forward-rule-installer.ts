@@ -33,7 +33,7 @@ export interface ForwardRuleInstallerOptions {
   /** Writes starling's own table, or removes it. */
   writeTable(state: ForwardTableState | undefined): Promise<TableWriteOutcome | undefined>
   readonly write?: FirewallCommandRunner
-  readonly isDryRun?: boolean
+  readonly isDryRun?: boolean | undefined
   /** True if dockerd is about to start. */
   readonly expectsDocker?: boolean | undefined
   /** True if the desired rules are a guess, which only serves to set the policy. */

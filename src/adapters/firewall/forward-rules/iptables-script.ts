@@ -48,7 +48,7 @@ export function iptablesScriptFor(
 /** Returns the rules of other programs' chains that lead to a chain of ours. */
 export const findJumpsInIptables = (table: IptablesTable, isOurs: IsOurs): Jump[] =>
   [...table.rules]
-    .filter(([chain]) => !isOurs(chain))
+    .filter(([chain]) => !isChainOfAnyAgent(chain))
     .flatMap(([chain, rules]) =>
       rules.flatMap((rule, at) =>
         !isForeign(rule) && isOurs(targetOf(rule))
