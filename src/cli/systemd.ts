@@ -7,7 +7,7 @@ import { dirname } from 'node:path'
 import { parseEnv, promisify } from 'node:util'
 import { readFileAsHostFact, readProgramOutput } from '../adapters/doctor/fact.ts'
 import { isServiceStartedAtBoot } from '../adapters/doctor/next-boot.ts'
-import { hasLegacyIptablesTables } from '../adapters/firewall/iptables-variants.ts'
+import { listLegacyIptablesTables } from '../adapters/firewall/iptables-variants.ts'
 import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import type { Environment } from '../config/environment.ts'
 import { configFileEnvVarName } from '../config/names.ts'
@@ -89,7 +89,10 @@ ReadWritePaths=-/run/xtables.lock
 
 async function usesLegacyIptables(): Promise<boolean> {
   const version = await readProgramOutput('iptables', '--version')
-  return (version.isKnown && !version.value.includes('nf_tables')) || hasLegacyIptablesTables()
+  return (
+    (version.isKnown && !version.value.includes('nf_tables')) ||
+    (await listLegacyIptablesTables()) !== ''
+  )
 }
 
 async function allowLegacyIptables(): Promise<void> {

@@ -9,6 +9,7 @@ import {
   evaluateChains,
   evaluateIgnoringUnknownRules,
   isOnForwardingPath,
+  type NetfilterHook,
   sampleFlowOfStranger,
 } from '../firewall/evaluate-chains.ts'
 import { familiesWhereAgentEnabledForwarding } from '../firewall/forward-policy/forwarding-change.ts'
@@ -18,7 +19,7 @@ import {
   type IptablesVariantDump,
   tablesManagedByIptables,
 } from '../firewall/iptables-variants.ts'
-import { evaluateNftChain, type NftBaseChainInfo } from '../firewall/nft-chains.ts'
+import { seesFamily } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 import { listRules, readFirewallChains } from './firewall.ts'
@@ -27,7 +28,7 @@ export interface ForwardingChain {
   readonly family: string
   readonly table: string
   readonly name: string
-  readonly hook: NftBaseChainInfo['hook']
+  readonly hook: NetfilterHook
   readonly policy: 'accept' | 'drop'
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
@@ -50,19 +51,12 @@ export async function evaluateForwardChains(
     const chains = await readNftBaseChains([4, 6], iptablesTables, ownTables)
     return knownFact(
       chains.map((chain) => {
-        const { family, table, name, hook } = chain.base
+        const { family, table, chain: name } = chain.origin
         const verdicts = packets.map(({ direction, ...packet }) => ({
           direction,
-          ...evaluateNftChain(chain, packet),
+          ...evaluateChains(seesFamily(family, packet.family) ? [chain] : [], packet),
         }))
-        return {
-          family,
-          table,
-          name,
-          hook,
-          policy: chain.policy,
-          verdicts,
-        }
+        return { family, table, name, hook: chain.hook, policy: chain.policy, verdicts }
       }),
     )
   } catch (thrown) {

@@ -5,7 +5,7 @@
  * `drop` only if all cases agree, and `unknown` otherwise.
  */
 
-import { type Address, address, type Family, parseAddress } from '../../core/ip/address.ts'
+import { type Address, address, type Family } from '../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
 import { forwardMarks } from '../../core/kernel/tables/forward-marks.ts'
 import type { FirewallVerdict, PacketPort } from '../../core/paths/explain/lookup.ts'
@@ -25,10 +25,7 @@ export interface FirewallFlow {
   readonly isUntracked?: boolean
   /** True if a DNAT rule has redirected the connection. */
   readonly isDnat?: boolean
-  /**
-   * The packets' destination. If absent, they are transit traffic, which this host forwards between two other
-   * machines.
-   */
+  /** If absent, this host forwards the packets between two other machines. */
   readonly destinationKind?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp' | 'sctp'
@@ -129,9 +126,6 @@ const policyOutcomeOf = ({ name, policy }: BaseChain): Outcome => ({
   by: `policy ${policy} of ${name}`,
 })
 
-/** The maximum depth of jumps, which is the kernel's own limit. */
-const jumpDepthMax = 16
-
 interface Evaluation {
   readonly tableChains: ReadonlyMap<string, FirewallChain>
   readonly packet: FirewallFlow
@@ -142,25 +136,18 @@ interface Evaluation {
 }
 
 /** Returns a chain's possible outcomes, at most one of each type. A single outcome means that the result is certain. */
-function possibleOutcomesOf(
-  chain: FirewallChain,
-  evaluation: Evaluation,
-  depth = 0,
-): readonly Outcome[] {
+function possibleOutcomesOf(chain: FirewallChain, evaluation: Evaluation): readonly Outcome[] {
   const before = evaluation.outcomeCache.get(chain)
   if (before) return before
-  // Cache a placeholder first, so that chains that jump to each other cannot cause endless recursion. This is only a
-  // precaution, since the kernel rejects such cycles.
+  // The placeholder ends a cycle of jumps, although the kernel rejects those.
   evaluation.outcomeCache.set(chain, unknownActionResult(`chain ${chain.name}`).ends)
   const found = new Map<Outcome['type'], Outcome>()
-  const add = (outcome: Outcome): void => {
-    if (!found.has(outcome.type)) found.set(outcome.type, outcome)
-  }
+  const add = (outcome: Outcome) => found.set(outcome.type, found.get(outcome.type) ?? outcome)
   let isOver = false
   for (const { text, matches, action } of chain.rules) {
     const isMet = matches(evaluation.packet) ?? evaluation.assumed
     if (isMet === false || (action.type === 'unknown' && evaluation.assumed === false)) continue
-    const { ends, goesOn } = evaluateAction(action, text, evaluation, depth)
+    const { ends, goesOn } = evaluateAction(action, text, evaluation)
     for (const end of ends) add(end)
     isOver = isMet === true && !goesOn
     if (isOver) break
@@ -175,7 +162,6 @@ function evaluateAction(
   action: RuleAction,
   by: string,
   evaluation: Evaluation,
-  depth: number,
 ): { readonly ends: readonly Outcome[]; readonly goesOn: boolean } {
   switch (action.type) {
     case 'pass-on':
@@ -183,8 +169,8 @@ function evaluateAction(
     case 'jump':
     case 'goto': {
       const chain = evaluation.tableChains.get(action.chain)
-      if (!chain || depth >= jumpDepthMax) return unknownActionResult(by)
-      const outcomes = possibleOutcomesOf(chain, evaluation, depth + 1)
+      if (!chain) return unknownActionResult(by)
+      const outcomes = possibleOutcomesOf(chain, evaluation)
       if (action.type === 'goto') return { ends: outcomes, goesOn: false }
       return {
         ends: outcomes.filter(({ type }) => type !== 'return'),
@@ -218,7 +204,7 @@ export function findPossibleDrops(base: BaseChain, packet: FirewallFlow): string
       if (isMet === false) continue
       if (action.type === 'drop') found.push(text)
       if ('chain' in action) reached.add(tableChains.get(action.chain))
-      if (isMet && !evaluateAction(action, text, evaluation, 0).goesOn) break
+      if (isMet && !evaluateAction(action, text, evaluation).goesOn) break
     }
   }
   const mayEnd = possibleOutcomesOf(base, evaluation).some(({ type }) => type === 'return')
@@ -233,6 +219,12 @@ export function matchesMark(
   const ours = [forwardMarks.packet, forwardMarks.connection].flatMap(Object.entries)
   const [name] = ours.find(([, each]) => each === value) ?? []
   return mask === forwardMarks.mask && name ? name === mark : undefined
+}
+
+/** A name that ends with the wildcard of iptables or nftables matches all names that begin with the rest. */
+export function matchesInterfaceName(name: string | undefined, rule: string): boolean | undefined {
+  if (name === undefined) return undefined
+  return /[+*]$/.test(rule) ? name.startsWith(rule.slice(0, -1)) : name === rule
 }
 
 /** The default of `net.ipv4.ip_local_port_range`. */
@@ -253,10 +245,7 @@ export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string
   return isReply ? 'established' : 'new'
 }
 
-/**
- * Whether the flow's source or destination (`end`) has the kernel address type `type`, such as `local` or `broadcast`.
- * Undefined if unknown.
- */
+/** `type` is a kernel address type, such as `local` or `broadcast`. */
 export function matchesKernelAddressType(
   { destinationKind }: FirewallFlow,
   end: 'from' | 'to',
@@ -266,16 +255,17 @@ export function matchesKernelAddressType(
   return type === (destinationKind === 'to this host' && end === 'to' ? 'local' : 'unicast')
 }
 
-/**
- * Whether the address range `end` matches the address or prefix in a rule (`text`). Undefined if it matches only
- * partly, or if `text` is invalid.
- */
+/** Undefined if the rule's address or prefix covers only a part of `end`, or is invalid. */
 export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
-  const single = parseAddress(text)
-  const rulePrefix = single ? singleAddressPrefix(single) : parseInterfaceAddress(text)?.prefix
+  const rulePrefix = parseRuleAddress(text)
   if (!rulePrefix) return undefined
   return rulePrefix.family === end.family && matchesAddressRange(rulePrefix, end)
 }
+
+/** Parses a prefix, or a single address. */
+export const parseRuleAddress = (text = ''): Prefix | undefined =>
+  parseInterfaceAddress(text.includes('/') ? text : `${text}/${text.includes(':') ? 128 : 32}`)
+    ?.prefix
 
 /** Whether the addresses of `end` lie in a range of their family. Undefined if only some of them do. */
 export function matchesAddressRange(

@@ -1,7 +1,4 @@
-/**
- * Implements the `Firewall` interface. Runs nft for starling's own tables, and iptables for the rules that allow
- * forwarding.
- */
+/** Implements the `Firewall` interface with nft and iptables. */
 
 import type {
   FirewallReconcileRequest,
@@ -182,10 +179,6 @@ export function createFirewall({
     await rules.refresh({ isWatched: await catchUp() })
     return { findings: await surveyHostFirewall(rules, surveyRequest) }
   }
-  const takeDropPolicies = ({ table }: FirewallReconcileRequest): ResourceReconcileResult =>
-    table || forwardRules.dropPoliciesSet.length === 0
-      ? {}
-      : { dropPoliciesSet: forwardRules.dropPoliciesSet.splice(0) }
   const remove = async ({ resource, table }: FirewallReconcileRequest): Promise<Outcome> => {
     // List the agent's tables and rules in the kernel. Concurrent removals share the listing, so nft runs only once.
     listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
@@ -222,36 +215,39 @@ export function createFirewall({
     if (request.isResync) managedTables.forget(kernelTableNames(name, forwardTable))
     return forwardRules.reconcile(validateBridgeName(request.desired))
   }
+  const reconcile: Firewall['reconcile'] = async (request) => {
+    try {
+      if (!request.table && request.resource === 'survey') return await runSurvey(request.desired)
+      const outcome = await apply(request).finally(schedulePrespawn)
+      if (request.table) tables = { ...tables, [request.resource]: request.desired }
+      if (outcome === 'removed') return { wasRemoved: true }
+      const foreignRule = managedTables.foreignRuleIn(
+        kernelTableNames(name, request.table ?? forwardTable),
+      )
+      return {
+        restored: outcome === 'restored' ? [request.resource] : [],
+        ...(foreignRule && { foreignRule }),
+      }
+    } catch (thrown) {
+      const cause = thrown instanceof TableMissingError ? thrown.cause : thrown
+      const isProgramMissing = cause instanceof ProgramError && cause.isProgramMissing
+      const contents = () => {
+        if (request.resource === 'opening')
+          return forwardState && forwardTable.contents(forwardState)
+        return request.desired ? request.table?.contents(request.desired) : undefined
+      }
+      return {
+        error: await explainMissingModules(errorMessageOf(thrown), contents),
+        isAbsent: thrown instanceof TableMissingError,
+        isProgramMissing,
+      }
+    }
+  }
   return {
     async reconcile(request) {
-      try {
-        if (!request.table && request.resource === 'survey') return await runSurvey(request.desired)
-        const outcome = await apply(request).finally(schedulePrespawn)
-        if (request.table) tables = { ...tables, [request.resource]: request.desired }
-        if (outcome === 'removed') return { wasRemoved: true }
-        const foreignRule = managedTables.foreignRuleIn(
-          kernelTableNames(name, request.table ?? forwardTable),
-        )
-        return {
-          restored: outcome === 'restored' ? [request.resource] : [],
-          ...(foreignRule && { foreignRule }),
-          ...takeDropPolicies(request),
-        }
-      } catch (thrown) {
-        const cause = thrown instanceof TableMissingError ? thrown.cause : thrown
-        const isProgramMissing = cause instanceof ProgramError && cause.isProgramMissing
-        const contents = () => {
-          if (request.resource === 'opening')
-            return forwardState && forwardTable.contents(forwardState)
-          return request.desired ? request.table?.contents(request.desired) : undefined
-        }
-        return {
-          error: await explainMissingModules(errorMessageOf(thrown), contents),
-          isAbsent: thrown instanceof TableMissingError,
-          isProgramMissing,
-          ...takeDropPolicies(request),
-        }
-      }
+      const result = await reconcile(request)
+      const set = request.resource === 'opening' ? forwardRules.dropPoliciesSet.splice(0) : []
+      return set.length > 0 ? { ...result, dropPoliciesSet: set } : result
     },
     watch(callback) {
       changed = callback

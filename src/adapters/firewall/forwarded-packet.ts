@@ -1,7 +1,4 @@
-/**
- * Determines from the output of nft and iptables what the host's firewall does with a forwarded packet. Changes
- * nothing.
- */
+/** Determines from the output of nft and iptables what the host's firewall does with a forwarded packet. */
 
 import type { Family } from '../../core/ip/address.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
@@ -17,8 +14,10 @@ import { dumpIptablesVariants, tablesManagedByIptables } from './iptables-varian
 import {
   type IptablesTableNames,
   type NftBaseChain,
-  parseBaseChains,
+  parseChainList,
   parseNftTable,
+  seesFamily,
+  tableOf,
 } from './nft-chains.ts'
 import { runListing } from './nft-listing.ts'
 import { isStarlingTable } from './own-tables.ts'
@@ -30,12 +29,7 @@ export const maxRulesetDumpLength = 1_000_000
 /** The reads of the firewall rules that are in progress, one per family. Concurrent callers share a read. */
 const pendingReads = new Map<Family, Promise<readonly BaseChain[]>>()
 
-/**
- * Evaluates a forwarded packet against the host's firewall.
- *
- * If `bridgeToOpen` names the container bridge, the result also says whether enabling `--open-forward` would help.
- * Pass an empty string to skip that check.
- */
+/** If `bridgeToOpen` is not empty, the verdict also says whether `--open-forward` would help. */
 export async function evaluateForwardedPacket(
   packet: Packet,
   bridgeToOpen: string,
@@ -60,9 +54,7 @@ export async function evaluateForwardedPacket(
 
 export type RulesetReader = (commandLine: readonly [string, ...string[]]) => Promise<string>
 
-/**
- * Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError on failure.
- */
+/** Reads other programs' base chains from iptables and nftables, in hook order. */
 export async function readForeignBaseChains(
   family: Family,
   ownTables: readonly NftTableDefinition[],
@@ -81,25 +73,19 @@ export async function readForeignBaseChains(
   return chains.sort((a, b) => netfilterHooks.indexOf(a.hook) - netfilterHooks.indexOf(b.hook))
 }
 
-/**
- * Reads the nftables base chains that do not appear in the output of `iptables-save`. Rejects with a ProgramError on
- * failure.
- */
+/** Reads the nftables base chains that do not appear in the output of `iptables-save`. */
 export async function readNftBaseChains(
   families: readonly Family[],
   iptablesTables: IptablesTableNames,
   ownTables: readonly NftTableDefinition[],
   { read = readRuleset, isWanted = isOnForwardingPath } = {},
 ): Promise<NftBaseChain[]> {
-  const listed = await read(['nft', '--json', 'list', 'chains'])
-  const bases = families.flatMap((family) =>
-    parseBaseChains(listed, family, iptablesTables, isWanted),
-  )
-  const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
+  const tables = parseChainList(await read(['nft', '--json', 'list', 'chains']), iptablesTables)
+    .filter(({ hook, table }) => hook && isWanted({ hook }) && !isStarlingTable(table, ownTables))
+    .filter(({ family }) => families.some((v) => seesFamily(family, v)))
   const chains: NftBaseChain[] = []
-  for (const { family, table } of tables.values()) {
-    if (isStarlingTable(table, ownTables)) continue
-    const rules = await read(['nft', '--json', 'list', 'table', family, table])
+  for (const table of new Set(tables.map(tableOf))) {
+    const rules = await read(['nft', '--json', 'list', 'table', ...table.split(' ')])
     chains.push(...parseNftTable(rules, iptablesTables, isWanted).baseChains)
   }
   return chains

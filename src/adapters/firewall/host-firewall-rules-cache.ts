@@ -10,17 +10,14 @@ import {
   type RulesetReader,
   readForeignBaseChains,
 } from './forwarded-packet.ts'
-import { readLegacyIptablesTableNames } from './iptables-variants.ts'
+import { listLegacyIptablesTables } from './iptables-variants.ts'
 import { runListing } from './nft-listing.ts'
 import { isStarlingTable } from './own-tables.ts'
 import { ProgramError } from './program.ts'
 
 /** The minimum interval for polling rules that send no change notifications, such as those of legacy iptables. */
 const pollIntervalMs = 15_000
-/**
- * The minimum pause before the host's firewall rules are listed again. Large rule sets are expensive to list, so the
- * pause grows with their size.
- */
+/** Large rule sets are expensive to list, so the pause between two listings grows with their size. */
 const relistPauseMs = (characters: number): number => (characters - 50_000) / 10
 
 export class HostFirewallRulesCache {
@@ -41,9 +38,7 @@ export class HostFirewallRulesCache {
     this.#onChange = onChange
   }
 
-  /**
-   * True if the cached firewall rules are up to date, and any future change to them will be noticed without polling.
-   */
+  /** True if the cache is up to date, and a change of the rules will be noticed without polling. */
   get isCurrent(): boolean {
     return !this.#isDirty && !this.#legacyTableNames.includes('filter')
   }
@@ -60,15 +55,10 @@ export class HostFirewallRulesCache {
     return name !== 'nat' || isRead || objectKind === 'base chain'
   }
 
-  /**
-   * Discards the cached firewall rules if the host's rules have changed. `isWatched` is true if the agent is receiving
-   * nftables change notifications.
-   */
+  /** Discards the cache if the rules have changed. `isWatched` is true while nftables' notifications arrive. */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
-    const legacyTableNames = (
-      await Promise.all([readLegacyIptablesTableNames(4), readLegacyIptablesTableNames(6)])
-    ).join(';')
+    const legacyTableNames = await listLegacyIptablesTables()
     let hasChanged = !this.#isDirty && legacyTableNames !== this.#legacyTableNames
     this.#legacyTableNames = legacyTableNames
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
@@ -85,10 +75,7 @@ export class HostFirewallRulesCache {
     this.#chains.clear()
   }
 
-  /**
-   * Returns the firewall base chains that other programs have installed for this address family, or undefined if the
-   * rules cannot be read.
-   */
+  /** Returns undefined if the rules cannot be read. */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
       const chains = await readForeignBaseChains(family, this.#ownTables, this.#readCached).catch(
@@ -99,11 +86,7 @@ export class HostFirewallRulesCache {
     return this.#chains.get(family)
   }
 
-  /**
-   * Reruns the commands that list the firewall rules, and returns true if any output has changed. While kernel
-   * notifications are on (`isWatched`), skips the commands whose changes the kernel reports, or whose failure a retry
-   * would not fix.
-   */
+  /** True if a listing has changed. While `isWatched`, skips those whose changes the kernel reports. */
   async #poll(isWatched: boolean, now: number): Promise<boolean> {
     for (const [command, before] of this.#listings) {
       const isSettled =
@@ -135,10 +118,7 @@ function runListCommand(command: string): Promise<string | ProgramError> {
   return runListing([program, ...args, ...terse], maxRulesetDumpLength).catch(catchProgramError)
 }
 
-/**
- * True if any table in nft's JSON listing has flags. If so, the caller must poll for changes: a table with the `owner`
- * flag vanishes without a notification when its program exits.
- */
+/** A table with the flag `owner` vanishes without a notification when its program exits. */
 const hasTableFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 
 function catchProgramError(thrown: unknown): ProgramError {

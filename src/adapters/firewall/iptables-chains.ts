@@ -1,12 +1,13 @@
 /** Parses the output of `iptables-save`, and extracts the chains that may drop packets. */
 
+import { isDeepEqual } from '../../core/step/equal.ts'
 import {
   type BaseChain,
   conntrackStateOf,
-  type FirewallChain,
   type FirewallFlow,
   type FirewallRule,
   isOnForwardingPath,
+  matchesInterfaceName,
   matchesKernelAddressType,
   matchesMark,
   matchesPortRange,
@@ -33,23 +34,11 @@ const builtInChains = [
   ['mangle', 'POSTROUTING', 'postrouting', -150],
 ] as const
 
-/**
- * True if this nftables base chain is an iptables built-in chain. iptables ignores other base chains, even in its own
- * tables.
- */
-export const isBuiltInIptablesChain = (chain: {
-  readonly table: string
-  readonly name: string
-  readonly hook: string
-  readonly priority: number
-}): boolean =>
-  builtInChains.some(
-    ([table, name, hook, priority]) =>
-      chain.table === table &&
-      chain.name === name &&
-      chain.hook === hook &&
-      chain.priority === priority,
-  )
+/** iptables ignores all other base chains, even in its own tables. */
+export const isBuiltInIptablesChain = ({ table, name, hook, priority }: ChainPlace): boolean =>
+  builtInChains.some((each) => isDeepEqual(each, [table, name, hook, priority]))
+
+type ChainPlace = Record<'table' | 'name' | 'hook' | 'priority', unknown>
 
 export const parseIptablesChains = (
   saveOutput: string,
@@ -62,7 +51,7 @@ export const parseIptablesChains = (
       (rules.get(name) ?? []).map((rule) => createLazyRule(name, rule))
     const given = chains.get(chain)
     if (given === undefined) return []
-    const tableChains = new Map<string, FirewallChain>(
+    const tableChains = new Map(
       [...chains.keys()].map((name) => [name, { name, rules: rulesOf(name) }]),
     )
     return [
@@ -147,12 +136,10 @@ const optionsWithValue: ReadonlySet<string> = new Set([
   ...['--src-type', '--dst-type', '--tcp-flags'],
 ])
 
-/**
- * Converts an iptables option into a test on a packet. Returns undefined if the option does not restrict which packets
- * match.
- */
+/** Returns undefined for an option that does not restrict which packets match. */
 function parseCondition(option: string, rest: readonly string[]): Condition | undefined {
   const [value = '', second = ''] = rest
+  const names = value.toLowerCase().split(',')
   switch (option) {
     case '-i':
       return ({ iif }) => matchesInterfaceName(iif, value)
@@ -165,10 +152,7 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
     case '--ctstate':
     case '--state':
       return (flow) =>
-        value
-          .toLowerCase()
-          .split(',')
-          .some((state) => state === conntrackStateOf(flow) || (state === 'dnat' && flow.isDnat))
+        names.some((state) => state === conntrackStateOf(flow) || (state === 'dnat' && flow.isDnat))
     case '--ctdir':
       return ({ isReply, isUntracked }) => !isUntracked && isReply === (value === 'REPLY')
     case '-p':
@@ -184,19 +168,12 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
       return (flow) => matchesMark(flow, { value: mark, mask })
     }
     case '--src-type':
-    case '--dst-type':
-      // With `--limit-iface-in` or `--limit-iface-out`, the address type depends on the interface, so the result is
-      // unknown.
+    case '--dst-type': {
+      // With `--limit-iface-in` or `--limit-iface-out`, the address type depends on the interface.
       if (rest.some((each) => each.startsWith('--limit-iface'))) return unknownCondition
-      return (flow) =>
-        threeValuedOr(
-          value
-            .toLowerCase()
-            .split(',')
-            .map((type) =>
-              matchesKernelAddressType(flow, option === '--src-type' ? 'from' : 'to', type),
-            ),
-        )
+      const end = option === '--src-type' ? 'from' : 'to'
+      return (flow) => threeValuedOr(names.map((type) => matchesKernelAddressType(flow, end, type)))
+    }
     case '--tcp-flags':
       // In `--tcp-flags MASK SET`, `value` is MASK and `second` is SET. Match them against a connection's first
       // packet, which has only the SYN flag. For a reply packet, the result is unknown.
@@ -205,7 +182,7 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
     case '-m':
       // `-m rt` matches an IPv6 routing header, which the packets that we evaluate never have.
       if (value === 'rt') return neverMatches
-      return supportedMatchModules.has(value) ? undefined : unknownCondition
+      return supportedMatchModules.test(value) ? undefined : unknownCondition
     case '--comment':
       return undefined
     default:
@@ -214,18 +191,8 @@ function parseCondition(option: string, rest: readonly string[]): Condition | un
 }
 
 /** The iptables match modules (`-m NAME`) whose options this parser supports. */
-const supportedMatchModules: ReadonlySet<string> = new Set([
-  'addrtype',
-  'comment',
-  'conntrack',
-  'state',
-  'tcp',
-  'udp',
-  'sctp',
-  'mark',
-  'connmark',
-  'multiport',
-])
+const supportedMatchModules =
+  /^(addrtype|comment|conntrack|state|tcp|udp|sctp|(conn)?mark|multiport)$/
 
 const negated =
   (condition: Condition): Condition =>
@@ -233,11 +200,6 @@ const negated =
     const is = condition(packet)
     return is === undefined ? undefined : !is
   }
-
-function matchesInterfaceName(name: string | undefined, wanted: string): boolean | undefined {
-  if (name === undefined) return undefined
-  return wanted.endsWith('+') ? name.startsWith(wanted.slice(0, -1)) : name === wanted
-}
 
 const isPortInRanges = (port: FirewallFlow['port'], ranges: string): boolean | undefined =>
   threeValuedOr(

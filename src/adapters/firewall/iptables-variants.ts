@@ -61,10 +61,7 @@ export const tablesManagedByIptables = (
       ),
   )
 
-/**
- * Reads the rules of each installed iptables variant. Skips the legacy variant unless its tables are loaded, because
- * running it would load them. Rejects with a ProgramError on failure.
- */
+/** Skips the legacy variant unless its tables are loaded, because running it would load them. */
 export async function dumpIptablesVariants(
   family: Family,
   {
@@ -109,8 +106,9 @@ export async function dumpIptablesVariants(
 export const isLegacyIptablesDefault = async (): Promise<boolean> =>
   (await runProgram(['iptables', '--version']).catch(() => '')).includes('legacy')
 
-export const hasLegacyIptablesTables = async (): Promise<boolean> =>
-  (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))).flat().length > 0
+/** Returns the loaded tables of legacy iptables in both families, as text that changes whenever they do. */
+export const listLegacyIptablesTables = async (): Promise<string> =>
+  (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))).flat().join()
 
 export async function readLegacyIptablesTableNames(family: Family): Promise<readonly string[]> {
   const file = `/proc/net/ip${family === 4 ? '' : '6'}_tables_names`

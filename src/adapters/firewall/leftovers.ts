@@ -10,9 +10,10 @@ import {
 import { passChainName } from './forward-policy/plan-policy.ts'
 import { ForwardRuleInstaller } from './forward-rules/forward-rule-installer.ts'
 import { iptablesChainNames, nftChainNames } from './forward-rules/own-chains.ts'
-import { readLegacyIptablesTableNames } from './iptables-variants.ts'
+import { listLegacyIptablesTables } from './iptables-variants.ts'
 import { kernelTableNames, removeTable } from './managed-nft-table.ts'
-import { ignoreMissingProgram, runProgramAllowingNonzeroExit } from './program.ts'
+import { listNftChainsAsText } from './nft-listing.ts'
+import { ignoreMissingProgram } from './program.ts'
 
 export interface LeftoverFirewallRules {
   /** True if the rules of `openForward` or `allowFrom` may still be installed. */
@@ -23,15 +24,13 @@ export interface LeftoverFirewallRules {
   hasTable(table: NftTableDefinition): boolean
 }
 
-/**
- * Finds firewall rules left by an earlier run of the agent. Queries the kernel, because even removed rules can
- * reappear when another program restores a saved rule set.
- */
+/** Asks the kernel, because removed rules reappear when another program restores a saved ruleset. */
 export async function findFirewallLeftovers(
   name: string,
   ownTables: readonly NftTableDefinition[],
 ): Promise<LeftoverFirewallRules> {
-  const lines = await listChains()
+  const listed = await listNftChainsAsText().catch(ignoreMissingProgram)
+  const lines = listed === undefined ? undefined : new Set(listed.split(/\s*\n\s*/))
   const chains = [iptablesChainNames(name), nftChainNames(name)].flatMap(Object.values)
   // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that
   // it does, because an earlier run may have added it through iptables.
@@ -41,7 +40,8 @@ export async function findFirewallLeftovers(
   const mayHaveForwardRules =
     isInNftables ||
     [forwardTable, formerDockerTable].some(hasTable) ||
-    (await isLegacyFilterLoaded())
+    // Reading the rules of legacy iptables would be expensive, and few hosts have any.
+    (await listLegacyIptablesTables()).includes('filter')
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
   const hasForwardPolicy =
@@ -50,12 +50,8 @@ export async function findFirewallLeftovers(
   return { mayHaveForwardRules, hasTable, filtersBridge, hasAny }
 }
 
-export interface ForwardPolicyRemoval {
-  /** The families in which the policy has been set back to ACCEPT. */
-  readonly reopened: readonly Family[]
-  /** The families in which no change of ours is left, so that their marker can be cleared. */
-  readonly undone: readonly Family[]
-}
+/** The families whose policy has been set back to ACCEPT, and those in which no change of ours is left. */
+export type ForwardPolicyRemoval = Readonly<Record<'reopened' | 'undone', readonly Family[]>>
 
 /** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
 export async function removeOwnFirewallRules(
@@ -77,27 +73,4 @@ export async function removeOwnFirewallRules(
 /** For a host that leaves the cluster: nothing sets the policy again afterwards. */
 export function clearForwardingMarker({ undone }: ForwardPolicyRemoval): void {
   for (const family of undone) recordForwardingChange(family, 'none')
-}
-
-/**
- * True if a legacy iptables `filter` table is loaded, and so might contain our rules. Does not read the rules, which
- * would be expensive. False positives are rare, because few hosts have legacy tables.
- */
-async function isLegacyFilterLoaded(): Promise<boolean> {
-  const tables = await Promise.all([
-    readLegacyIptablesTableNames(4),
-    readLegacyIptablesTableNames(6),
-  ])
-  return tables.flat().includes('filter')
-}
-
-/**
- * Returns the lines of `nft list chains`, or undefined if nft is not installed. That command omits the rules, so it is
- * fast even for a large firewall.
- */
-async function listChains(): Promise<ReadonlySet<string> | undefined> {
-  const listed = await runProgramAllowingNonzeroExit(['nft', 'list', 'chains']).catch(
-    ignoreMissingProgram,
-  )
-  return listed && new Set(listed.stdout.split('\n').map((line) => line.trim()))
 }

@@ -30,17 +30,11 @@ import {
 
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
-/**
- * Thrown if a write fails and leaves the kernel without a working table. The table counts as working if it has the
- * rule `NftTableContents.marker`.
- */
+/** A write has failed, and the kernel has no table with the rule `NftTableContents.marker`. */
 export class TableMissingError extends Error {}
 
 export class ManagedNftTable {
-  /**
-   * The table's family and name, such as `inet starling`. A second entry names its layer-2 companion table, if it has
-   * one.
-   */
+  /** The family and name, such as `inet starling`, and those of the layer-2 companion if there is one. */
   readonly #names: readonly string[]
   readonly #write: FirewallCommandRunner
   /** What we last wrote to each table in `#names`. Another program may have changed the tables since. */
@@ -54,10 +48,7 @@ export class ManagedNftTable {
     this.#write = write
   }
 
-  /**
-   * True if the table may differ from what we last wrote, because of another program or a failed write. The next call
-   * of `reconcile` then rewrites the table.
-   */
+  /** True if another program or a failed write may have made the table differ from our last write. */
   get needsRepair(): boolean {
     return (this.#isInDoubt || this.#alteredSets !== undefined) && this.#lastWritten !== undefined
   }
@@ -67,10 +58,7 @@ export class ManagedNftTable {
     this.#isInDoubt = true
   }
 
-  /**
-   * Called when another program has changed the table. `sets` names the nftables sets that may be affected. All other
-   * sets are known to be intact.
-   */
+  /** Called when another program has changed the table. All but `sets` are known to be intact. */
   markAltered(sets: readonly string[]): void {
     this.#alteredSets = new Set([...(this.#alteredSets ?? []), ...sets])
   }
@@ -117,10 +105,7 @@ export class ManagedNftTable {
     return before && altered ? 'restored' : 'written'
   }
 
-  /**
-   * Rewrites the tables in full. For each table, `intact` lists the nftables sets that nobody has changed since our
-   * last write. The rewrite may skip refilling those sets.
-   */
+  /** `intact` has each table's sets that nobody has changed since our last write. */
   async #rewriteTables(
     wanted: readonly NftTableObjects[],
     intact: readonly NftTableObjects['sets'][],
@@ -166,18 +151,12 @@ export class ManagedNftTable {
    */
   async #listSetsWithCounters({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#lastWritten) return new Map()
-    const table = this.#names[at]?.split(' ') ?? []
+    const table = this.#names[at]
     const listings = sets
       .filter(({ type, elements }) => type.endsWith('; counter') && elements.length > 0)
       .map(async ({ name }) => {
-        const { stdout } = await runProgramAllowingNonzeroExit([
-          'nft',
-          'list',
-          'set',
-          ...table,
-          name,
-        ])
-        return [name, stdout] as const
+        const listed = await runProgramAllowingNonzeroExit(['nft', `list set ${table} ${name}`])
+        return [name, listed.stdout] as const
       })
     return new Map(await Promise.all(listings))
   }
@@ -218,10 +197,7 @@ const countIntervals = memoized(({ sets, parts = [] }: NftTableObjects): number 
   ),
 )
 
-/**
- * A `catch` handler for an nft script. Returns false if nft rejected the script, so that the caller can try a full
- * rewrite. Rethrows if nft was killed or timed out.
- */
+/** Rethrows unless nft has rejected the script, in which case the caller can try a full rewrite. */
 function ignoreRejectedScript(thrown: unknown): false {
   if (thrown instanceof ProgramExitError) return false
   throw thrown
@@ -243,21 +219,13 @@ async function listObjects(table: string): Promise<string | undefined> {
   return parts.length > 0 ? parts.join('') : undefined
 }
 
-/**
- * Lists a table, such as `inet starling`, by default without its set elements. Returns undefined if it does not exist.
- * On any other error, rejects with a ProgramError.
- */
+/** Returns undefined if the table does not exist. */
 async function listTable(
   table: string,
   { withElements = false } = {},
 ): Promise<string | undefined> {
-  const outcome = await runProgramAllowingNonzeroExit([
-    'nft',
-    withElements ? '-sy' : '-sty',
-    'list',
-    'table',
-    ...table.split(' '),
-  ])
+  const command = ['nft', withElements ? '-sy' : '-sty', 'list', 'table'] as const
+  const outcome = await runProgramAllowingNonzeroExit([...command, ...table.split(' ')])
   if (outcome.exitCode === 0) return outcome.stdout
   if (outcome.stderr.includes('No such file or directory')) return undefined
   throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)
@@ -284,9 +252,7 @@ export async function readTableSets(
 export const kernelTableNames = (name: string, { suffix, frames }: NftTableDefinition): string[] =>
   ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
-/**
- * Deletes a table if it exists. Does nothing if nft is not installed. On any other error, rejects with a ProgramError.
- */
+/** Does nothing if the table does not exist, or nft is not installed. */
 export async function removeTable(
   name: string,
   table: NftTableDefinition,

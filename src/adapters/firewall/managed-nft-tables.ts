@@ -7,18 +7,13 @@
 
 import type { NftTableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { NftChange } from '../../ports/nftables.ts'
+import type { NftChange, NftListener } from '../../ports/nftables.ts'
 import { ManagedNftTable, type TableWriteOutcome } from './managed-nft-table.ts'
 import { type FirewallCommandRunner, ProgramError } from './program.ts'
 
-export interface ManagedNftTablesDeps {
+export interface ManagedNftTablesDeps extends Pick<NftListener, 'catchUp'> {
   readonly clock: Clock
   readonly write: FirewallCommandRunner
-  /**
-   * Waits until we have been notified of every nftables transaction committed so far. Resolves with false if the
-   * kernel does not answer.
-   */
-  catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
   onRepairNeeded(): void
   /** Called when another program has committed a transaction whose contents are unknown. */
@@ -30,33 +25,18 @@ interface Entry {
   readonly table: ManagedNftTable
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isAwaitingOwnCommit: boolean
-  /**
-   * The nftables sets that our own commit changed. We presume that the first commit reported after our write began is
-   * ours.
-   */
+  /** The sets that the first commit after the start of our write has changed. We presume that it was ours. */
   presumedOwnSets: readonly string[]
-  /**
-   * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
-   * a quiet period.
-   */
-  repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
   /** The latest repairs, each with a rule of another program that it has removed. */
-  recentRepairs: readonly { readonly at: number; readonly foreignRule: string | undefined }[]
+  repairs: readonly { endedAt: number; tookMs: number; foreignRule: string | undefined }[]
 }
 
-/** So many repairs within so long a time show that another program keeps undoing them. */
-const contest = { repairs: 3, periodMs: 300_000 } as const
+/** So many repairs in a row show that another program, such as a second agent, keeps undoing them. */
+const repairsInContest = 3
+const contestPeriodMs = 300_000
 
-/**
- * Limits the rate of repairs. Otherwise another program, such as a second agent, could keep the host busy by undoing
- * every repair.
- */
-const repairRateLimit = {
-  burst: 3,
-  quietPeriodMs: 10_000,
-  delayMsMin: 1_000,
-  delayFactor: 4,
-} as const
+/** A contest must not keep the host busy, so a further repair waits, unless there has been a quiet period. */
+const repairRateLimit = { quietPeriodMs: 10_000, delayMsMin: 1_000, delayFactor: 4 } as const
 
 export class ManagedNftTables {
   readonly #deps: ManagedNftTablesDeps
@@ -74,10 +54,7 @@ export class ManagedNftTables {
     this.#deps = deps
   }
 
-  /**
-   * Updates an nftables table to match `contents`. `isResync` forces a full rewrite. On failure, rejects with a
-   * ProgramError or a TableMissingError.
-   */
+  /** `isResync` forces a full rewrite. Rejects with a ProgramError or a TableMissingError. */
   async reconcile(
     names: readonly string[],
     contents: NftTableContents,
@@ -86,51 +63,42 @@ export class ManagedNftTables {
     const { clock, catchUp } = this.#deps
     const isWatched = await catchUp()
     const entry = this.#ensureEntry(names)
-    const { table, repairs } = entry
+    const { table } = entry
     const isRepair = isWatched && table.needsRepair
-    const count = clock.now() < repairs.endedAt + repairRateLimit.quietPeriodMs ? repairs.count : 0
-    if (isRepair && count >= repairRateLimit.burst) {
-      const delayMs = Math.max(
-        repairRateLimit.delayMsMin,
-        repairRateLimit.delayFactor * repairs.tookMs,
-      )
-      await this.#sleepUntil(repairs.endedAt + delayMs)
-    }
+    const { quietPeriodMs, delayMsMin, delayFactor } = repairRateLimit
+    const last = this.#repairsWithin(entry, repairsInContest * quietPeriodMs)[repairsInContest - 1]
+    if (isRepair && last && clock.now() < last.endedAt + quietPeriodMs)
+      await this.#sleepUntil(last.endedAt + Math.max(delayMsMin, delayFactor * last.tookMs))
     if (isResync || !isWatched) table.markInDoubt()
     const startedAt = clock.now()
     // nft does not list rules as they were written, so a foreign rule shows only by its absence after the repair.
-    const before =
-      isRepair && this.#recentRepairsOf(entry).length > 0 ? await table.listRules() : []
+    const isRepeated = isRepair && this.#repairsWithin(entry, contestPeriodMs).length > 0
+    const before = isRepeated ? await table.listRules() : []
     const outcome = await table.reconcile(contents)
     const endedAt = clock.now()
-    if (!isRepair) return outcome
-    entry.repairs = { count: count + 1, endedAt, tookMs: endedAt - startedAt }
-    const after = new Set(before.length > 0 ? await table.listRules() : [])
-    const repair = { at: endedAt, foreignRule: before.find((rule) => !after.has(rule)) }
-    entry.recentRepairs = [...entry.recentRepairs, repair].slice(-contest.repairs)
+    const after = new Set(isRepeated ? await table.listRules() : [])
+    const foreignRule = before.find((rule) => !after.has(rule))
+    const repair = { endedAt, tookMs: endedAt - startedAt, foreignRule }
+    if (isRepair) entry.repairs = [...entry.repairs, repair].slice(-repairsInContest)
     return outcome
   }
 
   /** Returns the rule that another program keeps putting into the table, if any. */
   foreignRuleIn(names: readonly string[]): string | undefined {
-    const entry = this.#entries.get(names[0])
-    const recent = entry ? this.#recentRepairsOf(entry) : []
-    if (recent.length < contest.repairs) return undefined
+    const recent = this.#repairsWithin(this.#entries.get(names[0]), contestPeriodMs)
+    if (recent.length < repairsInContest) return undefined
     return recent.findLast(({ foreignRule }) => foreignRule)?.foreignRule
   }
 
-  #recentRepairsOf({ recentRepairs }: Entry): Entry['recentRepairs'] {
-    return recentRepairs.filter(({ at }) => this.#deps.clock.now() < at + contest.periodMs)
+  #repairsWithin(entry: Entry | undefined, periodMs: number): Entry['repairs'] {
+    return entry?.repairs.filter(({ endedAt }) => this.#deps.clock.now() < endedAt + periodMs) ?? []
   }
 
   forget(names: readonly string[]): void {
     this.#entries.delete(names[0])
   }
 
-  /**
-   * Handles the kernel's report of a committed nftables transaction. Returns the changes to tables that this class
-   * does not manage.
-   */
+  /** Returns the transaction's changes to tables that this class does not manage. */
   handleCommit(changes: readonly NftChange[]): readonly NftChange[] {
     let rest = changes
     for (const entry of this.#entries.values()) {
@@ -171,8 +139,7 @@ export class ManagedNftTables {
       table: new ManagedNftTable(names, (...words) => this.#write(entry, words)),
       isAwaitingOwnCommit: false,
       presumedOwnSets: [],
-      repairs: { count: 0, endedAt: 0, tookMs: 0 },
-      recentRepairs: [],
+      repairs: [],
     }
     this.#entries.set(names[0], entry)
     return entry
@@ -211,12 +178,9 @@ export class ManagedNftTables {
   #sleepUntil(at: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const cancel = this.#deps.clock.schedule(at, resolve)
-    const end = (): void => {
-      cancel()
-      reject(new ProgramError('the agent is stopping'))
-    }
+    const end = (): void => reject(new ProgramError('the agent is stopping'))
     this.#delayCancellers.add(end)
     if (this.#isStopped) end()
-    return promise.finally(() => this.#delayCancellers.delete(end))
+    return promise.finally(cancel).finally(() => this.#delayCancellers.delete(end))
   }
 }

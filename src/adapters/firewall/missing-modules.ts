@@ -14,10 +14,7 @@ interface Probe {
   /** Matches the text of nftables rules that need the kernel module being probed. */
   readonly rulePattern: RegExp
   readonly family?: 'bridge'
-  /**
-   * The body of an nftables chain that tests for the kernel module. It needs only that module and the module's
-   * dependencies.
-   */
+  /** Needs only the probed module and its dependencies. */
   readonly chainBody: string
   /** Declares what the chain refers to. */
   readonly objects?: string
@@ -52,10 +49,7 @@ const probes = {
 const missingFeaturePattern =
   /No such file or directory|not supported|(initialization failed|generation id): Invalid argument/
 
-/**
- * Replaces an nft or iptables error with a message that names the missing kernel modules. Returns the original error
- * if no module is known to be missing.
- */
+/** Returns a message that names the missing modules, or else `error` itself. */
 export async function explainMissingModules(
   error: string,
   contents: () => NftTableContents | undefined,

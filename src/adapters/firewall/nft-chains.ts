@@ -2,16 +2,15 @@
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import { firewalldStandIns } from '../../core/kernel/tables/forward.ts'
-import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
+import { nftKeywordByFamily } from '../../core/kernel/tables/table.ts'
 import {
   type BaseChain,
   conntrackStateOf,
-  evaluateChains,
-  type FirewallChain,
   type FirewallFlow,
   type FirewallRule,
   isOnForwardingPath,
   matchesAddressRange,
+  matchesInterfaceName,
   matchesKernelAddressType,
   matchesMark,
   matchesPortRange,
@@ -28,50 +27,30 @@ import { ProgramError } from './program.ts'
 
 export const firewalldTableName = 'firewalld'
 
-/** Identifies a base chain: a chain that is attached to a netfilter hook. */
-export interface NftBaseChainInfo {
-  readonly family: string
-  readonly table: string
-  readonly name: string
-  readonly hook: NetfilterHook
-  readonly priority: number
-}
-
 /** The nftables tables that `iptables-save` and `ip6tables-save` print, such as `ip filter`. */
 export type IptablesTableNames = ReadonlySet<string>
 
-/**
- * Parses `nft --json list chains`, and returns the base chains that may drop packets. Chains that iptables manages are
- * left out.
- */
-export const parseBaseChains = (
-  listing: string,
-  family: Family,
-  iptablesTables: IptablesTableNames,
-  isWanted = isOnForwardingPath,
-): NftBaseChainInfo[] =>
-  parseListing(listing).flatMap(({ chain }) => {
-    const base = chain && parseBaseChainInfo(chain, iptablesTables)
-    return base && isWanted(base) && nftFamilies[family].has(base.family) ? [base] : []
-  })
+export interface ListedChain extends Readonly<Record<'family' | 'table' | 'name', string>> {
+  /** Set only for a base chain that may drop packets, and that iptables does not manage. */
+  readonly hook: NetfilterHook | undefined
+  readonly priority: number
+}
 
-/** Returns the tables, such as `inet filter`, that contain a wanted chain, given the output of `nft --json list chains`. */
-export const tablesWithChain = (
-  listing: string,
-  isWanted: (table: string, chain: string) => boolean,
-): string[] =>
-  parseListing(listing).flatMap(({ chain }) => {
-    const table = `${chain?.family} ${chain?.table}`
-    return chain && isWanted(table, String(chain.name)) ? table : []
-  })
+/** Parses `nft --json list chains`. */
+export const parseChainList = (listing: string, managed: IptablesTableNames): ListedChain[] =>
+  parseListing(listing).flatMap(({ chain }) => (chain ? parseChain(chain, managed) : []))
+
+export const tableOf = ({ family, table }: ListedChain): string => `${family} ${table}`
+
+/** True if a table of `nftFamily`, such as `inet`, sees the packets of `family`. */
+export const seesFamily = (nftFamily: string | undefined, family: Family): boolean =>
+  nftFamily === 'inet' || nftFamily === nftKeywordByFamily[family]
 
 export interface NftRule extends FirewallRule {
   readonly handle: number
 }
 
-export interface NftBaseChain extends BaseChain {
-  readonly base: NftBaseChainInfo
-}
+export type NftBaseChain = BaseChain & { origin: { type: 'nft' }; priority: number }
 
 export interface NftTable {
   readonly chains: ReadonlyMap<string, readonly NftRule[]>
@@ -95,38 +74,22 @@ export function parseNftTable(
         .get(String(rule.chain))
         ?.push(...expandVerdictMap(inlineSets(rule, sets)).map(parseRule))
   }
-  const tableChains = new Map<string, FirewallChain>(
-    [...rules].map(([name, of]) => [name, { name, rules: of }]),
-  )
+  const tableChains = new Map([...rules].map(([name, own]) => [name, { name, rules: own }]))
   const isLocked = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const baseChains = objects.flatMap(({ chain }): NftBaseChain[] => {
-    const base = chain && parseBaseChainInfo(chain, iptablesTables)
-    if (!base || !isWanted(base)) return []
-    const name = `${base.name} (nft, table ${base.family} ${base.table})`
-    const policy = chain.policy === 'drop' ? 'drop' : 'accept'
-    const isOpenable = base.hook === 'forward' && !isLocked
-    const own = rules.get(base.name) ?? []
-    const origin = {
-      type: 'nft',
-      family: base.family,
-      table: base.table,
-      chain: base.name,
+    if (!chain) return []
+    const { family, table, name, hook, priority } = parseChain(chain, iptablesTables)
+    if (!hook || !isWanted({ hook })) return []
+    const base = {
+      name: `${name} (nft, table ${family} ${table})`,
+      origin: { type: 'nft', family, table, chain: name },
+      isOpenable: hook === 'forward' && !isLocked,
+      policy: chain.policy === 'drop' ? 'drop' : 'accept',
     } as const
-    return [{ base, name, origin, hook: base.hook, isOpenable, policy, rules: own, tableChains }]
+    return [{ ...base, hook, priority, rules: rules.get(name) ?? [], tableChains }]
   })
   return { chains: rules, baseChains, isLocked }
 }
-
-/** Evaluates a packet against a single base chain. A chain of the other address family lets it pass. */
-export const evaluateNftChain = (
-  { base, ...chain }: NftBaseChain,
-  packet: FirewallFlow,
-): FirewallVerdict =>
-  nftFamilies[packet.family].has(base.family)
-    ? evaluateChains([chain], packet)
-    : { verdict: 'pass', by: 'it is asked of the other family' }
-
-const nftFamilies = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } as const
 
 type Fields = Readonly<Record<string, unknown>>
 type ListedObject = Readonly<Partial<Record<'table' | 'chain' | 'rule' | 'set' | 'map', Fields>>>
@@ -140,17 +103,13 @@ export function parseListing(listed: string): readonly ListedObject[] {
   }
 }
 
-function parseBaseChainInfo(
-  chain: Fields,
-  iptablesTables: IptablesTableNames,
-): NftBaseChainInfo | undefined {
-  const hook = netfilterHooks.find((each) => each === chain.hook)
-  if (chain.type === 'nat' || !hook) return undefined
-  const family = `${chain.family}`
-  const table = `${chain.table}`
-  const name = `${chain.name}`
-  const base = { family, table, name, hook, priority: Number(chain.prio) }
-  return iptablesTables.has(`${family} ${table}`) && isBuiltInIptablesChain(base) ? undefined : base
+function parseChain(chain: Fields, managed: IptablesTableNames): ListedChain {
+  const names = { family: `${chain.family}`, table: `${chain.table}`, name: `${chain.name}` }
+  const hook = netfilterHooks.find((each) => each === chain.hook && chain.type !== 'nat')
+  const listed = { ...names, hook, priority: Number(chain.prio) }
+  const isOfIptables =
+    managed.has(`${names.family} ${names.table}`) && isBuiltInIptablesChain(listed)
+  return isOfIptables ? { ...listed, hook: undefined } : listed
 }
 
 /** Larger sets count as unknown, because each evaluation would walk them. */
@@ -210,18 +169,8 @@ function parseRule({ expr, family, table, chain, handle }: Fields): NftRule {
   }
 }
 
-const nonTerminatingStatements: ReadonlySet<string> = new Set([
-  'counter',
-  'log',
-  'mangle',
-  'limit',
-  'notrack',
-  'continue',
-  'flow',
-])
-const verdictStatements: ReadonlySet<string> = new Set([
-  ...['accept', 'drop', 'return', 'reject', 'jump', 'goto'],
-])
+const nonTerminatingStatements = /^(counter|log|mangle|limit|notrack|continue|flow)$/
+const verdictStatements = /^(accept|drop|return|reject|jump|goto)$/
 
 function parseAction(statement: Fields): RuleAction {
   const [name = ''] = Object.keys(statement)
@@ -229,7 +178,7 @@ function parseAction(statement: Fields): RuleAction {
   if (name === 'jump' || name === 'goto') return { type: name, chain: String(target) }
   if (name === 'reject') return { type: 'drop' }
   if (name === 'accept' || name === 'drop' || name === 'return') return { type: name }
-  return ['', 'match'].includes(name) || nonTerminatingStatements.has(name)
+  return ['', 'match'].includes(name) || nonTerminatingStatements.test(name)
     ? { type: 'pass-on' }
     : { type: 'unknown' }
 }
@@ -239,7 +188,7 @@ function matchesStatement(statement: Fields, packet: FirewallFlow): boolean | un
   const [name = ''] = Object.keys(statement)
   if (name === 'limit') return undefined
   if (name !== 'match')
-    return verdictStatements.has(name) || nonTerminatingStatements.has(name) ? true : undefined
+    return verdictStatements.test(name) || nonTerminatingStatements.test(name) ? true : undefined
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
   // A match on a header that the packet lacks always fails, even with `!=`.
   if (lacksHeader(packet, (left.payload as Fields | undefined)?.protocol)) return false
@@ -265,10 +214,7 @@ function matchesAnyValue(left: Fields, right: unknown, packet: FirewallFlow): bo
   )
 }
 
-/**
- * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined if the match has additional flags, because
- * the result then depends on an interface or a packet mark.
- */
+/** With further flags, the result would depend on an interface or a mark. */
 function matchesFibType(
   { result, flags }: Fields,
   value: unknown,
@@ -285,8 +231,8 @@ function matchesValue(
   packet: FirewallFlow,
 ): boolean | undefined {
   const { key } = (meta ?? ct ?? {}) as Fields
-  if (meta && (key === 'iifname' || key === 'iif')) return matchesInterfaceName(packet.iif, value)
-  if (meta && (key === 'oifname' || key === 'oif')) return matchesInterfaceName(packet.oif, value)
+  const link = /^([io]if)(name)?$/.exec(String(key))?.[1] as 'iif' | 'oif' | undefined
+  if (meta && link) return isLiteral(value) ? matchesInterfaceName(packet[link], value) : undefined
   if (key === 'mark') {
     // Some versions of nft list a mask as the length of a prefix.
     const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
@@ -294,7 +240,8 @@ function matchesValue(
   }
   if (meta && key === 'l4proto') return matchesProtocol(value, packet)
   if (meta && (key === 'nfproto' || key === 'protocol')) {
-    return isLiteral(value) ? value === familyKeywords[packet.family][key] : undefined
+    const names = [`ipv${packet.family}`, nftKeywordByFamily[packet.family]]
+    return isLiteral(value) ? names.includes(value) : undefined
   }
   // `ct status snat` never matches, because traffic between the cluster's containers keeps its source.
   if (ct && key === 'status' && value === 'dnat') return packet.isDnat === true
@@ -324,11 +271,6 @@ function matchesHeaderField(
   return field === 'daddr' ? matchesAddress(value, packet.to) : undefined
 }
 
-const familyKeywords = {
-  4: { nfproto: 'ipv4', protocol: 'ip' },
-  6: { nfproto: 'ipv6', protocol: 'ip6' },
-} as const
-
 function matchesProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
   // nft prints the IP protocol as a number if the host has no name for that protocol.
   if (typeof value === 'number') return value === { tcp: 6, udp: 17, sctp: 132 }[protocol]
@@ -346,11 +288,6 @@ const isLiteral = (value: unknown): value is string =>
   typeof value === 'string' && !value.startsWith('@')
 
 const transports: ReadonlySet<unknown> = new Set(['tcp', 'udp', 'icmp', 'icmpv6', 'sctp', 'arp'])
-
-function matchesInterfaceName(name: string | undefined, value: unknown): boolean | undefined {
-  if (name === undefined || !isLiteral(value)) return undefined
-  return value.endsWith('*') ? name.startsWith(value.slice(0, -1)) : name === value
-}
 
 function matchesAddress(value: unknown, address: FirewallFlow['from']): boolean | undefined {
   // nft lists adjacent prefixes of a set as one range.

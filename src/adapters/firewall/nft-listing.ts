@@ -1,7 +1,7 @@
 /** Lists another program's nftables table, at a cost that does not depend on the size of its sets. */
 
 import { parseListing } from './nft-chains.ts'
-import { runProgram } from './program.ts'
+import { runProgram, runProgramAllowingNonzeroExit } from './program.ts'
 
 /** netlink's addon is loaded lazily, because most commands never list a table. */
 const loadSetReader = () => import('../netlink/set-elements.ts')
@@ -53,3 +53,7 @@ export async function listNftRuleTexts(tables: readonly string[]): Promise<Map<s
         )
   return texts
 }
+
+/** This omits the rules, so it is fast even for a large firewall. Empty on a kernel without nftables. */
+export const listNftChainsAsText = async (): Promise<string> =>
+  (await runProgramAllowingNonzeroExit(['nft', 'list', 'chains'])).stdout

@@ -28,10 +28,7 @@ export const segfaultExitCode = 139
 let nftBinary: 'nft' | 'nft-newer' = 'nft'
 let isDefaultNftNewer: boolean | undefined
 
-/**
- * Runs nft. If an old version crashes, retries with `nft-newer`, a second binary in starling's container image.
- * `execute` must resolve even if the program crashes.
- */
+/** `execute` must resolve even if the program crashes. */
 export async function runNftWithFallback(
   execute: Execute,
   args: readonly string[],
@@ -52,8 +49,7 @@ export async function runNftWithFallback(
   isDefaultNftNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrashMessage.cause }
-  // Use `nft-newer` for all later calls too. Each crash of the older nft leaves a line in the kernel log, and possibly
-  // a core dump.
+  // All later calls use it too, because each crash leaves a line in the kernel log, and possibly a core dump.
   nftBinary = 'nft-newer'
   return runNftWithFallback(execute, args, input)
 }

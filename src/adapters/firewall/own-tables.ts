@@ -15,10 +15,7 @@ export const listOwnNftTables = (
   ...features.flatMap(({ tables = [] }) => tables),
 ]
 
-/**
- * True for a table of any starling agent on this host. Callers skip these tables, which are large and whose effect is
- * known.
- */
+/** True for a table of any agent on this host. Those tables are large, and their effect is known. */
 export function isStarlingTable(name: string, ownTables: readonly NftTableDefinition[]): boolean {
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)

@@ -24,8 +24,23 @@ export interface PacketMatch {
   readonly notOriginallyTo?: readonly Prefix[]
 }
 
-/** Returns the rules exactly as `iptables-save` prints them, so that the two can be compared. */
-export function formatIptablesRules(match: PacketMatch, family: Family, target: string): string[] {
+/** Writes a rule for each match. `target` is a verdict in any case, or a chain. */
+export type Formatter = (matches: readonly PacketMatch[], target?: string) => string[]
+
+/** Writes rules exactly as `iptables-save` prints them, so that the two can be compared. */
+export const iptablesFormatter =
+  (family: Family): Formatter =>
+  (matches, target = 'ACCEPT') =>
+    matches.flatMap((match) => formatIptablesRules(match, family, target.toUpperCase()))
+
+export const nftFormatter =
+  (families: readonly Family[]): Formatter =>
+  (matches, target = 'accept') =>
+    matches.flatMap((match) =>
+      formatNftRules(match, families, target.replace(/^(?=starling)/, 'jump ')),
+    )
+
+function formatIptablesRules(match: PacketMatch, family: Family, target: string): string[] {
   const { from, to, iif, oif, mark, state, isReply, notOriginallyTo = [] } = match
   const options = (name: string, prefixes: readonly Prefix[] | undefined) =>
     prefixes
@@ -55,7 +70,7 @@ export function formatIptablesRules(match: PacketMatch, family: Family, target: 
 export const iptablesMatchForMark = (mark: ForwardMark, carrier: MarkCarrier): string =>
   `-m ${carrier === 'packet' ? 'mark' : 'connmark'} --mark ${formatMark(forwardMarks[carrier][mark])}/${formatMark(forwardMarks.mask)}`
 
-export function formatNftRules(
+function formatNftRules(
   match: PacketMatch,
   families: readonly Family[],
   verdict: string,

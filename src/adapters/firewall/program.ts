@@ -21,10 +21,7 @@ export class ProgramError extends Error {
 /** The program ran to completion and reported an error, as opposed to crashing or timing out. */
 export class ProgramExitError extends ProgramError {}
 
-/**
- * Runs a program and resolves regardless of its exit code. Rejects with a ProgramError if it cannot start, crashes,
- * times out or prints too much.
- */
+/** Rejects with a ProgramError if the program cannot start, crashes, times out or prints too much. */
 export async function runProgramAllowingNonzeroExit(
   commandLine: CommandLine,
   input = '',
@@ -103,10 +100,7 @@ function takePrespawnedNft(commandLine: CommandLine): typeof prespawnedNft {
 
 export type FirewallCommandRunner = (words: CommandLine, input?: string) => Promise<unknown>
 
-/**
- * Runs a program and returns its stdout. On failure, rejects with a ProgramError that includes the program's error
- * message.
- */
+/** Returns the program's stdout, or rejects with a ProgramError that has its error message. */
 export async function runProgram(
   commandLine: CommandLine,
   input = '',
@@ -122,10 +116,7 @@ export async function runProgram(
   throw outcome.exitCode > 128 ? new ProgramError(message) : new ProgramExitError(message)
 }
 
-/**
- * The environment for child programs. It adds the sbin directories to PATH, and sets the locale that the parsers
- * expect.
- */
+/** Has the locale that the parsers expect. */
 export const environmentForChildPrograms: NodeJS.ProcessEnv = {
   ...process.env,
   PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`,

@@ -1,7 +1,4 @@
-/**
- * Analyses other programs' firewall rules: whether they block cluster traffic, and whether tunnel packets can skip
- * conntrack.
- */
+/** Finds what other programs' rules block, and whether tunnel packets can skip conntrack. */
 
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'

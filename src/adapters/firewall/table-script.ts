@@ -1,7 +1,4 @@
-/**
- * Generates the nft scripts that create or update a table. `table` parameters hold the family and name, such as `inet
- * starling`.
- */
+/** Generates the nft scripts that create or update a table, which is named like `inet starling`. */
 
 import type { NftTableObjects } from '../../core/kernel/tables/table.ts'
 import { diffByIdentity } from '../../core/step/diff-by-identity.ts'

@@ -4,7 +4,11 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { evaluateChains } from '../../../src/adapters/firewall/evaluate-chains.ts'
 import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
-import { parseBaseChains, parseNftTable } from '../../../src/adapters/firewall/nft-chains.ts'
+import {
+  parseChainList,
+  parseNftTable,
+  seesFamily,
+} from '../../../src/adapters/firewall/nft-chains.ts'
 import type { Packet } from '../../../src/core/paths/explain/lookup.ts'
 import { parseAddressOrThrow } from '../../cli/fake-agent.ts'
 
@@ -322,7 +326,9 @@ describe('nft', () => {
     ]
     const text = JSON.stringify({ nftables: chains.map((each) => ({ chain: each })) })
     const found = (reported: readonly string[]) =>
-      parseBaseChains(text, 4, new Set(reported)).map(({ table, name }) => `${table} ${name}`)
+      parseChainList(text, new Set(reported))
+        .filter(({ family, hook }) => hook && seesFamily(family, 4))
+        .map(({ table, name }) => `${table} ${name}`)
     assert.deepEqual(found(['ip filter']), ['t f', 't late', 'filter forward', 'filter FORWARD'])
     assert.equal(found(['ip6 filter']).length, 5)
   })

@@ -155,6 +155,7 @@ test("a rule for the other hosts' subnets blocks the cluster only if it names th
       pools: [parsePrefixOrThrow('172.16.0.0/12')],
       subnets: [parsePrefixOrThrow('172.16.0.0/22')],
       opens: true,
+      uplink: undefined,
       peers: [],
     }
     const remoteSubnets = ['172.16.8.0/22', '172.16.12.0/22'].map(parsePrefixOrThrow)

@@ -1,7 +1,4 @@
-/**
- * Records whether starling has enabled IP forwarding and changed the policy of iptables' FORWARD chain. The
- * information is stored in a sysctl, so it lasts until the next boot.
- */
+/** Records until the next boot whether starling has enabled IP forwarding, and changed the policy of FORWARD. */
 
 import { writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
@@ -37,10 +34,7 @@ export function readSavedForwardingChange(family: Family): ForwardingChangeByAge
   return forwardingChanges[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
-/**
- * Records how the agent changed IP forwarding for one address family. IPv4 and IPv6 share one stored value, so this
- * function is synchronous to prevent lost updates.
- */
+/** Synchronous, because both families share one sysctl, and an update could otherwise be lost. */
 export function recordForwardingChange(family: Family, change: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>
     forwardingChanges.indexOf(each === family ? change : readSavedForwardingChange(each))
@@ -73,10 +67,7 @@ export const isForwardingOff = (family: Family): boolean =>
 export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
-/**
- * True if a starling agent enabled IPv6 forwarding. Every agent version leaves a trace when it does: it sets
- * `accept_ra` to 2.
- */
+/** Every version sets `accept_ra` to 2 when it switches IPv6 forwarding on. */
 const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 

@@ -41,19 +41,13 @@ export function isConfiguredAsRouter(family: Family, root = hostPath('/')): bool
   )
 }
 
-/**
- * True if starling's own sysctl file enables forwarding. This can happen if the host still has an edited copy of the
- * file from version 0.2.0.
- */
+/** A host may still have an edited copy of the file of version 0.2.0, which enabled forwarding. */
 export const isForwardingSetByOurSysctlFile = (family: Family, root = hostPath('/')): boolean =>
   enableForwardingPattern(family).test(
     readWithoutComments(join(root, 'etc/sysctl.d', ownSysctlFileName)),
   )
 
-/**
- * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
- * alone.
- */
+/** False if dockerd is configured to leave forwarding or the policy alone. */
 export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
   const optOutPattern =
     /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
@@ -66,10 +60,7 @@ export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
 export const isDockerPossiblyRunning = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
-/**
- * Whether docker.service is enabled. Returns false unless this agent runs as starling.service, because an agent started
- * by hand may not share Docker's network namespace.
- */
+/** An agent that is not starling.service may not share Docker's network namespace. */
 export const isDockerEnabledAtBoot = (): boolean =>
   isRunningAsService() && existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
 

@@ -13,7 +13,7 @@ import { containerMatchesOf, listAcceptedPackets } from '../forward-rules/accept
 import { noChains, type OwnChains } from '../forward-rules/own-chains.ts'
 import { doesUfwDenyRouting } from '../frontends/ufw.ts'
 import type { IptablesSnapshot, IptablesTable } from '../iptables-variants.ts'
-import { formatIptablesRules, type PacketMatch } from '../packet-match.ts'
+import { iptablesFormatter } from '../packet-match.ts'
 import type { ForwardingChangeByAgent } from './forwarding-change.ts'
 import { hasOperatorsFirewall } from './operators-firewall.ts'
 import type { PolicyFacts } from './policy-facts.ts'
@@ -72,10 +72,9 @@ export function planPolicy(inputs: PolicyInputs, state: ForwardTableState): Poli
 
 function listPassRules(inputs: PolicyInputs, state: ForwardTableState): string[] {
   const { variant, facts } = inputs
-  const rulesFor = (matches: readonly PacketMatch[], target = 'ACCEPT') =>
-    matches.flatMap((match) => formatIptablesRules(match, variant.family, target))
+  const format = iptablesFormatter(variant.family)
   const ofBridges = (links: readonly string[]) =>
-    rulesFor(links.flatMap((link) => [{ iif: link }, { oif: link }]))
+    format(links.flatMap((link) => [{ iif: link }, { oif: link }]))
   const pools = state.pools.map(({ prefix }) => prefix)
   const pool = pools.find(({ family }) => family === variant.family)
   // With IPv4, Docker would have set the same policy, unless a program with guests switched forwarding on first.
@@ -94,15 +93,12 @@ function listPassRules(inputs: PolicyInputs, state: ForwardTableState): string[]
   const { inbound, outbound } = containerMatchesOf(state)
   return [
     ...ofOthers,
-    ...rulesFor([...listAcceptedPackets(state).passing, inbound]),
+    ...format([...listAcceptedPackets(state).passing, inbound]),
     // Docker's rules decide what may reach its own bridges, even if their subnets lie inside the pool.
-    ...rulesFor(
-      facts.dockerBridges.map((oif) => ({ oif })),
-      'RETURN',
-    ),
-    ...rulesFor([outbound]),
+    ...facts.dockerBridges.map((link) => `-o ${link} -j RETURN`),
+    ...format([outbound]),
     // ICMP errors from routers, and connections from remote containers to this host's published ports.
-    ...rulesFor(
+    ...format(
       (['RELATED', 'DNAT'] as const).flatMap((each) => [
         { to: pools, state: each },
         { from: pools, state: each },

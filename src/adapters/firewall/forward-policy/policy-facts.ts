@@ -21,8 +21,6 @@ export interface PolicyScope {
 export interface PolicyFacts extends PolicyScope {
   /** The variant of iptables that Docker uses, or will use, in each family that was read. */
   readonly variants: readonly IptablesSnapshot[]
-  /** True if nft has written rules into a table `filter`, so that iptables cannot read it. */
-  readonly hasIncompatibleFilter: boolean
   readonly wouldDockerDrop: boolean
   /** The bridges of Docker's networks, except internal ones and starling's. */
   readonly dockerBridges: readonly string[]
@@ -36,10 +34,7 @@ export interface PolicyFacts extends PolicyScope {
 export async function readPolicyFacts(
   scope: PolicyScope,
   iptables: readonly IptablesSnapshot[],
-  {
-    isLegacyDefault,
-    hasIncompatibleFilter,
-  }: Record<'isLegacyDefault' | 'hasIncompatibleFilter', boolean>,
+  { isLegacyDefault }: { readonly isLegacyDefault: boolean },
 ): Promise<PolicyFacts> {
   const isLegacy = ({ program }: IptablesSnapshot) => program.endsWith('-legacy')
   // In a container, or with Docker from a snap, the default variant may not be Docker's.
@@ -56,7 +51,6 @@ export async function readPolicyFacts(
   return {
     ...scope,
     variants,
-    hasIncompatibleFilter,
     wouldDockerDrop: wouldDockerSetDropPolicy(),
     dockerBridges: [...new Set(dockerBridges)].sort(),
     guestBridges,

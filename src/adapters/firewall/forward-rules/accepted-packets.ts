@@ -8,7 +8,7 @@ import type { PacketMatch } from '../packet-match.ts'
 export interface AcceptedPackets {
   /** Accepted ahead of the operator's rules. */
   readonly early: readonly PacketMatch[]
-  /** Accepted before a blanket refusal. So are the containers' own packets, as far as way-out.ts allows. */
+  /** Accepted before a blanket refusal. So are the containers' own packets, as far as `planLateChains` allows. */
   readonly late: readonly PacketMatch[]
   /** The late packets to this host's containers. */
   readonly published: readonly PacketMatch[]

@@ -5,8 +5,11 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
+import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
 import type { BaseChain, FirewallFlow, FirewallRule } from '../evaluate-chains.ts'
-import type { Place } from './own-chains.ts'
+import type { PacketMatch } from '../packet-match.ts'
+import { containerMatchesOf } from './accepted-packets.ts'
+import type { Jump, Place } from './own-chains.ts'
 
 /** The packets of one family that arrive on `iif`, or on any interface. */
 interface PacketClass {
@@ -29,19 +32,22 @@ interface Step extends Place {
 }
 
 /**
- * Returns the places at which an accept rule gets packets past blanket refusals, and past no other rule. Packets from
- * `bridge` may have further places, such as before a refusal that exempts one interface.
+ * Places the jumps that get packets past blanket refusals, and past no other rule. The containers' packets may have
+ * further places, such as before a refusal that exempts one interface.
  */
-export function findBlanketRefusals(
+export function jumpsBeforeBlanketRefusals(
   base: BaseChain,
   family: Family,
-  bridge: string,
-): Record<'forAll' | 'forOutbound', Place[]> {
+  state: ForwardTableState,
+  formatJump: (match: PacketMatch) => string[],
+): Jump[] {
   const forAll = findPlaces(base, { family })
-  const forOutbound = findPlaces(base, { family, iif: bridge }).filter(
+  const forOutbound = findPlaces(base, { family, iif: state.bridge }).filter(
     ({ chain, index }) => !forAll.some((each) => each.chain === chain && each.index <= index),
   )
-  return { forAll, forOutbound }
+  const jumpsAt = (places: readonly Place[], match: PacketMatch) =>
+    places.flatMap((place) => formatJump(match).map((rule) => ({ ...place, rule })))
+  return [...jumpsAt(forOutbound, containerMatchesOf(state).outbound), ...jumpsAt(forAll, {})]
 }
 
 function findPlaces(base: BaseChain, packets: PacketClass): Place[] {

@@ -9,7 +9,7 @@ import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import type { AdmittedSources, FirewalldLimits } from '../../../core/kernel/tables/forward.ts'
 import { isInterfaceNameUsableInRules } from '../../../core/kernel/tables/table.ts'
 import { isNamedByDocker } from '../docker/bridges.ts'
-import { type BaseChain, evaluateChains } from '../evaluate-chains.ts'
+import { type BaseChain, evaluateChains, parseRuleAddress } from '../evaluate-chains.ts'
 import { findOperatorsAcceptRules } from '../forward-policy/operators-firewall.ts'
 import { chainOfPolicy, clusterPolicyName } from '../frontends/firewalld.ts'
 import { firewalldTableName } from '../nft-chains.ts'
@@ -81,10 +81,11 @@ export function findFirewalldLimits(
 /** Stands in for `findFirewalldLimits` if firewalld's rules cannot be read. The names of its chains show its policies. */
 export function assumeStrictestLimits(
   { opens }: DesiredForwardRules,
-  { hasNftChain, failures }: FirewallSnapshot,
+  { nftChains, failures }: FirewallSnapshot,
 ): FirewalldLimits | undefined {
   if (!opens || failures.length === 0) return undefined
-  const has = (chain: string) => hasNftChain(`inet ${firewalldTableName}`, chain)
+  const has = (chain: string) =>
+    nftChains.some(({ table, name }) => table === firewalldTableName && name === chain)
   const acceptsStandIns = has(chainOfPolicy(clusterPolicyName))
   const admitsAnybody = policiesThatAdmitAnybody.some(has)
   if (!acceptsStandIns && !admitsAnybody) return undefined
@@ -96,7 +97,5 @@ function sourcesNamedIn({ tableChains }: BaseChain): Prefix[] {
     .filter(({ name }) => /^filter_(FORWARD|FWD)/.test(name) && !name.includes(clusterPolicyName))
     .flatMap(({ rules }) => rules)
     .flatMap(({ text }) => / ip6? saddr ([\da-f.:/]+)/.exec(text)?.[1] ?? [])
-  return [...new Set(texts)].flatMap(
-    (text) => parsePrefix(text) ?? parsePrefix(`${text}/${text.includes(':') ? 128 : 32}`) ?? [],
-  )
+  return [...new Set(texts)].flatMap((text) => parseRuleAddress(text) ?? [])
 }

@@ -80,7 +80,9 @@ export class ForwardRuleInstaller {
     // Before a table stops marking packets, the other chains must accept the marks of connections.
     const areChainsFirst =
       state.markCarrier === 'connection' &&
-      snapshot.hasNftChain(`inet ${name}${forwardTable.suffix}`, 'unmark')
+      snapshot.nftChains.some(
+        (each) => each.table === name + forwardTable.suffix && each.name === 'unmark',
+      )
     const outcomes: (TableWriteOutcome | undefined)[] = []
     if (areChainsFirst) outcomes.push(...(await this.#apply(changes, failures)))
     try {
@@ -220,28 +222,19 @@ function throwFirst(failures: readonly unknown[]): void {
   if (failures.length > 0) throw failures[0]
 }
 
-const failuresToReadRules = ({
-  failures,
-  hasNft,
-  iptables,
-}: FirewallSnapshot): readonly unknown[] =>
-  hasNft || iptables.length > 0
-    ? failures
-    : [...failures, new ProgramError('the program iptables is not there', true)]
+const failuresToReadRules = ({ failures, hasNft, iptables }: FirewallSnapshot): unknown[] => [
+  ...failures,
+  ...(hasNft || iptables[0] ? [] : [new ProgramError('the program iptables is not there', true)]),
+]
 
 /** A host without a working iptables has no pass chain to remove, so failures count only if a policy is at stake. */
-function failuresOfPolicy(
-  snapshot: FirewallSnapshot,
-  ofWrites: readonly unknown[],
-): readonly unknown[] {
-  const { policy, failures } = snapshot
-  const atStake = families.filter((v) =>
-    ['limited', 'switched-on'].includes(policy?.markers[v] ?? ''),
-  )
+function failuresOfPolicy(snapshot: FirewallSnapshot, ofWrites: unknown[]): readonly unknown[] {
+  const { policy, failures, hasIncompatibleFilter } = snapshot
+  const atStake = families.filter((v) => /limited|switched-on/.test(policy?.markers[v] ?? ''))
   if (!policy || atStake.length === 0) return []
   if (atStake.every((v) => policy.variants.some(({ family }) => family === v))) return ofWrites
   const incompatible = 'iptables cannot read the table filter, which has rules made by nft'
-  return policy.hasIncompatibleFilter ? [new ProgramError(incompatible)] : failures
+  return hasIncompatibleFilter ? [new ProgramError(incompatible)] : failures
 }
 
 /** True if the host may have rules that the snapshot lacks. */

@@ -1,7 +1,7 @@
 /** Computes the changes that give a table of iptables the planned chains of starling. */
 
 import type { IptablesTable } from '../iptables-variants.ts'
-import { isChainOfAnyAgent, type Jump, type OwnChains, targetOf } from './own-chains.ts'
+import { findJumps, isChainOfAnyAgent, type Jump, type OwnChains, targetOf } from './own-chains.ts'
 
 type IsOurs = (chain: string) => boolean
 
@@ -18,7 +18,7 @@ export function iptablesScriptFor(
   const obsolete = [...table.chains.keys()].filter(
     (chain) => isOurs(chain) && !wanted.chains.has(chain),
   )
-  const existing = findJumpsInIptables(table, isOurs)
+  const existing = findJumps(table.rules, targetOf, isOurs)
   const keyOf = (jumps: readonly Jump[]) =>
     jumps
       .map(
@@ -44,18 +44,6 @@ export function iptablesScriptFor(
     ...['-F', '-X'].flatMap((option) => obsolete.map((chain) => `${option} ${chain}`)),
   ]
 }
-
-/** Returns the rules of other programs' chains that lead to a chain of ours. */
-export const findJumpsInIptables = (table: IptablesTable, isOurs: IsOurs): Jump[] =>
-  [...table.rules]
-    .filter(([chain]) => !isChainOfAnyAgent(chain))
-    .flatMap(([chain, rules]) =>
-      rules.flatMap((rule, at) =>
-        !isForeign(rule) && isOurs(targetOf(rule))
-          ? { chain, index: rules.slice(0, at).filter(isForeign).length, rule }
-          : [],
-      ),
-    )
 
 export const foreignRulesIn = (table: IptablesTable, chain: string): string[] =>
   rulesIn(table, chain).filter(isForeign)

@@ -1,7 +1,13 @@
 /** Computes the changes that give another program's table of nftables the planned chains of starling. */
 
 import type { NftRule, NftTable } from '../nft-chains.ts'
-import { isChainOfAnyAgent, type OwnChains, type Place, targetChainOf } from './own-chains.ts'
+import {
+  findJumps,
+  isChainOfAnyAgent,
+  type OwnChains,
+  type Place,
+  targetChainOf,
+} from './own-chains.ts'
 
 export interface OpenedNftTable {
   /** The family and name, such as `inet filter`. */
@@ -16,8 +22,8 @@ export function nftScriptFor(opened: OpenedNftTable, wanted: OwnChains): string[
   const { tableName, table, isOurs } = opened
   const existing = [...table.chains.keys()].filter(isOurs)
   return [
-    ...findJumpsInNftTable(opened).map(
-      ({ chain, handle }) => `delete rule ${tableName} ${chain} handle ${handle}`,
+    ...findJumps(table.chains, targetChainOf, isOurs).map(
+      ({ chain, rule }) => `delete rule ${tableName} ${chain} handle ${rule.handle}`,
     ),
     ...existing.map((chain) => `flush chain ${tableName} ${chain}`),
     ...existing
@@ -39,9 +45,11 @@ export function nftScriptFor(opened: OpenedNftTable, wanted: OwnChains): string[
 }
 
 /** True if the table has the wanted chains and jumps. nft does not list rules as they were written, so they are counted. */
-export function hasShapeOf(opened: OpenedNftTable, wanted: OwnChains): boolean {
-  const { table, isOurs } = opened
-  const keyOf = (chains: Iterable<[string, readonly unknown[]]>, jumps: readonly Place[]) =>
+export function hasShapeOf({ table, isOurs }: OpenedNftTable, wanted: OwnChains): boolean {
+  const keyOf = (
+    chains: Iterable<readonly [string, readonly unknown[]]>,
+    jumps: readonly Place[],
+  ) =>
     [
       ...[...chains].map(([chain, rules]) => `${chain} has ${rules.length}`),
       ...jumps.map((jump) => `${jump.chain} before ${handleAfter(jump, table)}`),
@@ -51,26 +59,10 @@ export function hasShapeOf(opened: OpenedNftTable, wanted: OwnChains): boolean {
   // The parser makes several rules of a verdict map, but they share a handle.
   const existing = [...table.chains]
     .filter(([chain]) => isOurs(chain))
-    .map(([chain, rules]): [string, number[]] => [
-      chain,
-      [...new Set(rules.map(({ handle }) => handle))],
-    ])
-  return keyOf(existing, findJumpsInNftTable(opened)) === keyOf(wanted.chains, wanted.jumps)
+    .map(([chain, rules]) => [chain, [...new Set(rules.map(({ handle }) => handle))]] as const)
+  const jumps = findJumps(table.chains, targetChainOf, isOurs)
+  return keyOf(existing, jumps) === keyOf(wanted.chains, wanted.jumps)
 }
-
-export const findJumpsInNftTable = ({
-  table,
-  isOurs,
-}: OpenedNftTable): (Place & Pick<NftRule, 'handle'>)[] =>
-  [...table.chains]
-    .filter(([chain]) => !isOurs(chain))
-    .flatMap(([chain, rules]) =>
-      rules.flatMap((rule, at) => {
-        if (!isOurs(targetChainOf(rule))) return []
-        const index = rules.slice(0, at).filter(isForeign).length
-        return { chain, index, handle: rule.handle }
-      }),
-    )
 
 const handleAfter = ({ chain, index }: Place, { chains }: NftTable): number | undefined =>
   chains.get(chain)?.filter(isForeign)[index]?.handle

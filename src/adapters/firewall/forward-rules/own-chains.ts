@@ -22,19 +22,15 @@ export interface Jump extends Place {
   readonly rule: string
 }
 
-export function iptablesChainNames(
-  name: string,
-): Record<'early' | 'late' | 'host' | 'strangers', string> {
+type ChainNames = Record<'early' | 'late' | 'host', string>
+
+export function iptablesChainNames(name: string): ChainNames & { strangers: string } {
   const early = name.toUpperCase()
-  return {
-    early,
-    late: `${early}-LATE`,
-    host: `${early}-LATE-HOST`,
-    strangers: `${early}-STRANGERS`,
-  }
+  const late = `${early}-LATE`
+  return { early, late, host: `${late}-HOST`, strangers: `${early}-STRANGERS` }
 }
 
-export const nftChainNames = (name: string): Record<'early' | 'late' | 'host', string> => ({
+export const nftChainNames = (name: string): ChainNames => ({
   early: `${name}-opening`,
   late: `${name}-late`,
   host: `${name}-late-host`,
@@ -70,6 +66,20 @@ export function targetChainOf({ action, text }: FirewallRule): string {
   if ('chain' in action) return action.chain
   return / DOCKER-USER\b.*mark (0x83000000|2197815296)\b/.test(text) ? 'STARLING' : ''
 }
+
+/** Returns the rules of other programs' chains that lead to a chain of ours. */
+export const findJumps = <Rule>(
+  chains: ReadonlyMap<string, readonly Rule[]>,
+  target: (rule: Rule) => string,
+  isOurs: (chain: string) => boolean,
+): (Place & { rule: Rule })[] =>
+  [...chains].flatMap(([chain, rules]) => {
+    const targets = isChainOfAnyAgent(chain) ? [] : rules.map(target)
+    const indexAt = (at: number) => at - targets.slice(0, at).filter(isChainOfAnyAgent).length
+    return rules.flatMap((rule, at) =>
+      isOurs(targets[at] ?? '') ? { chain, index: indexAt(at), rule } : [],
+    )
+  })
 
 /**
  * Copies `rules` to the chain `name`. The chains that they lead to are copied too, because a jump from ours would keep

@@ -18,72 +18,56 @@ import {
 import { hasStarlingPassChain } from '../forward-policy/plan-policy.ts'
 import { parseIptablesChains } from '../iptables-chains.ts'
 import type { IptablesSnapshot, IptablesTable } from '../iptables-variants.ts'
-import { formatIptablesRules, type PacketMatch } from '../packet-match.ts'
+import { iptablesFormatter, type PacketMatch } from '../packet-match.ts'
 import { containerMatchesOf, listAcceptedPackets } from './accepted-packets.ts'
-import { findBlanketRefusals, mayDrop } from './blanket-refusals.ts'
-import { findJumpsInIptables, foreignRulesIn } from './iptables-script.ts'
+import { jumpsBeforeBlanketRefusals, mayDrop } from './blanket-refusals.ts'
+import { foreignRulesIn } from './iptables-script.ts'
 import {
   copyChains,
+  findJumps,
   iptablesChainNames,
-  isIptablesChainOf,
   type Jump,
   noChains,
   type OwnChains,
   shortcutRule,
+  targetOf,
   withoutAgents,
 } from './own-chains.ts'
+import { planLateChains } from './plan-late-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
-import { planWayOut, rulesOfSomeProcesses } from './way-out.ts'
 
 export interface IptablesPlanInputs {
   readonly name: string
   readonly state: ForwardTableState
   readonly variant: IptablesSnapshot
-  readonly snapshot: Pick<FirewallSnapshot, 'forwarding' | 'outputs'>
+  readonly snapshot: Pick<FirewallSnapshot, 'forwarding' | 'chains'>
 }
 
 export function planFilterTable(inputs: IptablesPlanInputs): OwnChains {
   const { name, state, variant, snapshot } = inputs
   const { family, filter, saveOutput } = variant
-  const { early, late, host } = iptablesChainNames(name)
+  const names = iptablesChainNames(name)
+  const { early, late } = names
   const [base] = parseIptablesChains(saveOutput).map(withoutAgents)
   const hasPool = state.pools.some(({ prefix }) => prefix.family === family)
   if (!base || !state.opens || !hasPool) return noChains
   const strangers = planStrangers(inputs)
   const mayRefuse = base.policy === 'drop' || base.rules.some((rule) => mayDrop(base, rule))
-  if (!mayRefuse && strangers.rules.length === 0) return noChains
+  if (!mayRefuse && strangers.size === 0) return noChains
   const accepted = listAcceptedPackets(state)
-  const rulesFor = (matches: readonly PacketMatch[], target = 'ACCEPT') =>
-    matches.flatMap((match) => formatIptablesRules(match, family, target))
-  const { forAll, forOutbound } = findBlanketRefusals(base, family, state.bridge)
-  const lateJumps = [
-    ...forOutbound.flatMap((place) =>
-      rulesFor([containerMatchesOf(state).outbound], late).map((rule) => ({ ...place, rule })),
-    ),
-    ...forAll.map((place) => ({ ...place, rule: `-j ${late}` })),
-  ]
-  const chains = new Map(strangers.copies).set(early, [
-    ...rulesFor(accepted.early),
-    ...strangers.rules,
+  const format = iptablesFormatter(family)
+  const lateJumps = jumpsBeforeBlanketRefusals(base, family, state, (match) =>
+    format([match], late),
+  )
+  const rulesOf = (chain: string) =>
+    filter.chains.has(chain) ? foreignRulesIn(filter, chain) : undefined
+  const ofLate = { ...snapshot, state, names, format, rulesOf, families: [family], bases: [base] }
+  const chains = new Map([
+    ...strangers,
+    [early, [...format(accepted.early), ...(strangers.get(early) ?? [])]],
+    ...(lateJumps.length > 0 ? planLateChains({ ...ofLate, accepted: accepted.late }) : []),
   ])
-  if (lateJumps.length > 0) {
-    const { verdicts, copied } = planWayOut({
-      ...snapshot,
-      state,
-      families: [family],
-      bases: [base],
-    })
-    const targets = { accept: 'ACCEPT', return: 'RETURN', host }
-    const wayOut = verdicts.flatMap(([match, verdict]) => rulesFor([match], targets[verdict]))
-    chains.set(late, [...rulesFor(accepted.late), ...wayOut])
-    const rulesOf = (chain: string) =>
-      filter.chains.has(chain)
-        ? foreignRulesIn(filter, chain).filter((rule) => !rulesOfSomeProcesses.test(rule))
-        : undefined
-    for (const copy of copied ? copyChains(host, rulesOf('OUTPUT') ?? [], rulesOf) : [])
-      chains.set(...copy)
-  }
-  const earlyJumps = placeEarlyJumps(filter, name, rulesFor(accepted.early, early))
+  const earlyJumps = placeEarlyJumps(filter, name, format(accepted.early, early))
   const inUser = earlyJumps.find(({ chain }) => chain === 'DOCKER-USER')
   const shortcut =
     inUser && state.markCarrier === 'connection' ? [{ ...inUser, rule: shortcutRule }] : []
@@ -108,7 +92,7 @@ export function planRawTable({ name, state, variant }: IptablesPlanInputs): OwnC
     ...(copies.size > 0 ? [strangers] : []),
     raw.chains.get('PREROUTING') ?? 'ACCEPT',
   ]
-  const own = targets.flatMap((target) => formatIptablesRules({ to: subnets }, family, target))
+  const own = targets.flatMap((target) => iptablesFormatter(family)([{ to: subnets }], target))
   return {
     chains: copies.set(early, own),
     jumps: [{ chain: 'PREROUTING', index, rule: `-j ${early}` }],
@@ -119,16 +103,12 @@ export function planRawTable({ name, state, variant }: IptablesPlanInputs): OwnC
  * Docker's rules for the bridge come before the operator's, and accept or drop every stranger. So our chain has the
  * kernel run a copy of the operator's rules, and then gives the verdict of their policy.
  */
-function planStrangers(inputs: IptablesPlanInputs): {
-  rules: string[]
-  copies: OwnChains['chains']
-} {
+function planStrangers(inputs: IptablesPlanInputs): Map<string, readonly string[]> {
   const { name, state, variant } = inputs
   const { family, filter } = variant
   const firewalld = state.firewalld?.admitsAnybody ? state.firewalld : undefined
-  if (!hasDockerChains(filter) && !hasStarlingPassChain(filter) && !firewalld)
-    return { rules: [], copies: new Map() }
-  const { strangers } = iptablesChainNames(name)
+  if (!hasDockerChains(filter) && !hasStarlingPassChain(filter) && !firewalld) return new Map()
+  const { early, strangers } = iptablesChainNames(name)
   const isDockers = isDockersForwardRule(filter)
   const operators = foreignRulesIn(filter, 'FORWARD').filter((rule) => !isDockers(rule))
   // With `allowFrom`, strangers stay out even if these rules are restored without our table.
@@ -154,10 +134,8 @@ function planStrangers(inputs: IptablesPlanInputs): {
     [isClosed ? [] : (admitted ?? [inbound]), 'ACCEPT'],
     [isClosed || admitted ? [inbound] : [], 'DROP'],
   ]
-  const rules = verdicts.flatMap(([matches, target]) =>
-    matches.flatMap((match) => formatIptablesRules(match, family, target)),
-  )
-  return { rules, copies }
+  const rules = verdicts.flatMap((verdict) => iptablesFormatter(family)(...verdict))
+  return copies.set(early, rules)
 }
 
 /** True if the policy of FORWARD is DROP, and anything suggests that this is not only Docker's doing. */
@@ -196,10 +174,9 @@ function placeEarlyJumps(
   name: string,
   jumpsOfCluster: readonly string[],
 ): Jump[] {
-  const rule = `-j ${iptablesChainNames(name).early}`
-  const existing = findJumpsInIptables(filter, (chain) => isIptablesChainOf(name, chain)).filter(
-    (jump) => jump.rule === rule,
-  )
+  const { early } = iptablesChainNames(name)
+  const rule = `-j ${early}`
+  const existing = findJumps(filter.rules, targetOf, (chain) => chain === early)
   const reachableIn = (chain: string): string[] => {
     const rules = foreignRulesIn(filter, chain)
     const end = rules.findIndex((each) =>
@@ -211,7 +188,8 @@ function placeEarlyJumps(
   const first = forward.findLastIndex((each) => /-j (KUBE-|DOCKER-USER$)/.test(each)) + 1
   const isDockers = isDockersForwardRule(filter)
   const kept = existing.find(
-    ({ chain, index }) =>
+    ({ chain, index, rule: own }) =>
+      own === rule &&
       chain === 'FORWARD' &&
       first <= index &&
       index <= forward.length &&

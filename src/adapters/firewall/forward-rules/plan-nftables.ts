@@ -3,7 +3,6 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
 import { markingPriority } from '../../../core/kernel/tables/forward-marks.ts'
-import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { dockerNftTableName } from '../docker/bridges.ts'
 import { forwardChainOf, protectingNftChains } from '../docker/protection.ts'
 import {
@@ -12,12 +11,11 @@ import {
   type FirewallFlow,
   sampleFlowOfStranger,
 } from '../evaluate-chains.ts'
-import { firewalldTableName, type NftTable } from '../nft-chains.ts'
-import { formatNftRules, type PacketMatch } from '../packet-match.ts'
+import { firewalldTableName, type NftTable, seesFamily } from '../nft-chains.ts'
+import { nftFormatter } from '../packet-match.ts'
 import { containerMatchesOf, listAcceptedPackets } from './accepted-packets.ts'
-import { findBlanketRefusals } from './blanket-refusals.ts'
+import { jumpsBeforeBlanketRefusals } from './blanket-refusals.ts'
 import {
-  copyChains,
   type Jump,
   nftChainNames,
   noChains,
@@ -25,8 +23,8 @@ import {
   type Place,
   withoutAgents,
 } from './own-chains.ts'
+import { planLateChains } from './plan-late-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
-import { planWayOut, rulesOfSomeProcesses } from './way-out.ts'
 
 export interface NftPlanInputs {
   readonly name: string
@@ -34,7 +32,7 @@ export interface NftPlanInputs {
   /** The family and name, such as `inet filter`. */
   readonly tableName: string
   readonly table: NftTable
-  readonly snapshot: Pick<FirewallSnapshot, 'outputs' | 'nftRuleTexts'>
+  readonly snapshot: Pick<FirewallSnapshot, 'chains' | 'nftRuleTexts'>
 }
 
 /** How many prefixes of each list are tried against a chain. */
@@ -46,13 +44,15 @@ export function planNftTable(inputs: NftPlanInputs): OwnChains {
   // firewalld may lock its table. It is then opened by its own commands, which `starling status` prints.
   if (!state.opens || (isFirewalld && table.isLocked)) return noChains
   if (tableName.endsWith(` ${dockerNftTableName}`)) return planDockersTable(inputs)
-  const { early, late, host } = nftChainNames(name)
+  const names = nftChainNames(name)
+  const { early, late } = names
   const families = familiesOf(inputs)
   // In a table that iptables cannot read, strangers cannot be led past Docker's accept to the operator's rules.
   const hidesOperatorsRules = (base: BaseChain) =>
     base.origin.chain === 'FORWARD' && table.chains.has('DOCKER')
-  const bases = table.baseChains.filter(({ hook }) => hook === 'forward')
-  const jumps = bases.map(withoutAgents).flatMap((base): Jump[] => {
+  const forwards = table.baseChains.filter(({ hook }) => hook === 'forward')
+  const bases = forwards.map(withoutAgents)
+  const jumps = bases.flatMap((base): Jump[] => {
     const zones = isFirewalld ? findEndsOfZones(base) : []
     const lateJumps =
       zones.length > 0
@@ -68,44 +68,31 @@ export function planNftTable(inputs: NftPlanInputs): OwnChains {
     const first = { chain: base.origin.chain, index: 0, rule: `jump ${early}` }
     return isInTheWay ? [first, ...lateJumps] : []
   })
-  const isBeforeMarks = bases.some(({ base }) => base.priority <= markingPriority)
+  const isBeforeMarks = forwards.some(({ priority }) => priority <= markingPriority)
   const accepted = listAcceptedPackets(isBeforeMarks ? { ...state, markCarrier: undefined } : state)
-  const rulesFor = (matches: readonly PacketMatch[], verdict = 'accept') =>
-    matches.flatMap((match) => formatNftRules(match, families, verdict))
+  const format = nftFormatter(families)
   const strangers = bases.some(hidesOperatorsRules)
     ? [
-        ...rulesFor(accepted.published, 'return'),
-        ...rulesFor([containerMatchesOf(state).inbound], 'drop'),
+        ...format(accepted.published, 'return'),
+        ...format([containerMatchesOf(state).inbound], 'drop'),
       ]
     : []
-  const { verdicts, copied } = planWayOut({
-    ...snapshot,
-    state,
-    families,
-    bases: bases.map(withoutAgents),
-  })
-  const wayOut = verdicts.flatMap(([match, verdict]) =>
-    rulesFor([match], verdict === 'host' ? `jump ${host}` : verdict),
-  )
-  const own = withUsedChains(jumps, [
-    [early, [...rulesFor(accepted.early), ...strangers]],
-    [late, [...rulesFor(accepted.late), ...wayOut]],
-  ])
-  if (!copied || !own.chains.has(late)) return own
   const rulesOf = (chain: string) =>
     snapshot.nftRuleTexts
       .get(`${tableName} ${chain}`)
       ?.filter((rule) => /\b(accept|drop|reject|return|jump|goto)\b/.test(rule))
-      .filter((rule) => !rulesOfSomeProcesses.test(rule))
-  const copies = copyChains(host, rulesOf(copied.origin.chain) ?? ['drop'], rulesOf)
-  return { jumps, chains: new Map([...own.chains, ...copies]) }
+  const ofLate = { ...snapshot, state, names, format, rulesOf, families, bases }
+  return withUsedChains(jumps, [
+    [early, [...format(accepted.early), ...strangers]],
+    ...planLateChains({ ...ofLate, accepted: accepted.late }),
+  ])
 }
 
 /** Docker's table has none of the operator's rules, so it may let all packets to the containers pass. */
 function planDockersTable(inputs: NftPlanInputs): OwnChains {
   const { name, state, table } = inputs
   const { early, late } = nftChainNames(name)
-  const families = familiesOf(inputs)
+  const format = nftFormatter(familiesOf(inputs))
   const jumpsTo = (target: string, chains: readonly string[]) =>
     chains
       .filter((chain) => table.chains.has(chain))
@@ -115,27 +102,19 @@ function planDockersTable(inputs: NftPlanInputs): OwnChains {
     ...jumpsTo(late, state.docker?.sharedUplinks.map(forwardChainOf) ?? []),
   ]
   return withUsedChains(jumps, [
-    [early, formatNftRules({ to: state.subnets }, families, 'accept')],
-    [late, formatNftRules(containerMatchesOf(state).outbound, families, 'accept')],
+    [early, format([{ to: state.subnets }])],
+    [late, format([containerMatchesOf(state).outbound])],
   ])
 }
 
 function placeLateJumps(base: BaseChain, inputs: NftPlanInputs): Jump[] {
   const { name, state } = inputs
-  const families = familiesOf(inputs)
-  const jumps = families.flatMap((family) => {
-    const { forAll, forOutbound } = findBlanketRefusals(base, family, state.bridge)
-    const jump = `jump ${nftChainNames(name).late}`
-    return [
-      ...forOutbound.flatMap((place) =>
-        formatNftRules(containerMatchesOf(state).outbound, [family], jump).map((rule) => ({
-          ...place,
-          rule,
-        })),
-      ),
-      ...forAll.map((place) => ({ ...place, rule: jump })),
-    ].map((each) => ({ ...each, family }))
-  })
+  const { late } = nftChainNames(name)
+  const jumps = familiesOf(inputs).flatMap((family) =>
+    jumpsBeforeBlanketRefusals(base, family, state, (match) =>
+      nftFormatter([family])([match], late),
+    ).map((jump) => ({ ...jump, family })),
+  )
   const alike = Map.groupBy(jumps, ({ chain, index, rule }) => `${chain} ${index} ${rule}`)
   const familyCount = inputs.tableName.startsWith('inet ') ? 2 : 1
   return [...alike.values()].flatMap((all) =>
@@ -202,13 +181,15 @@ function sampleClusterFlows(state: ForwardTableState, family: Family): FirewallF
 const familiesOf = ({ state, tableName }: NftPlanInputs): Family[] =>
   state.pools
     .map(({ prefix }) => prefix.family)
-    .filter((v) => ['inet', nftKeywordByFamily[v]].includes(tableName.split(' ')[0] ?? ''))
+    .filter((v) => seesFamily(tableName.split(' ')[0], v))
 
-/** Leaves out the chains to which no jump leads. */
+/** Leaves out the chains to which no jump leads, and their helpers, whose names begin with theirs. */
 const withUsedChains = (
   jumps: readonly Jump[],
   chains: readonly (readonly [string, readonly string[]])[],
 ): OwnChains => ({
   jumps,
-  chains: new Map(chains.filter(([chain]) => jumps.some(({ rule }) => rule.endsWith(` ${chain}`)))),
+  chains: new Map(
+    chains.filter(([chain]) => jumps.some(({ rule }) => chain.startsWith(rule.replace(/.* /, '')))),
+  ),
 })

@@ -14,7 +14,6 @@ import {
   isNamedByDocker,
 } from '../docker/bridges.ts'
 import { isOnForwardingPath } from '../evaluate-chains.ts'
-import { parseIptablesChains } from '../iptables-chains.ts'
 import { findFirewalldLimits } from './firewalld-limits.ts'
 import { withoutAgents } from './own-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
@@ -74,15 +73,8 @@ function findDockerBridges({ iptables, nftTables }: FirewallSnapshot): DockerBri
   return bridgesByTable.length > 0 ? bridgesByTable.flat() : undefined
 }
 
-function chooseMarkCarrier({
-  iptables,
-  mangle,
-  nftTables,
-}: FirewallSnapshot): MarkCarrier | undefined {
-  const bases = [
-    ...[...iptables, ...mangle].flatMap(({ saveOutput }) => parseIptablesChains(saveOutput)),
-    ...[...nftTables.values()].flatMap(({ baseChains }) => baseChains),
-  ].map(withoutAgents)
+function chooseMarkCarrier({ chains }: FirewallSnapshot): MarkCarrier | undefined {
+  const bases = [...chains[4], ...chains[6]].map(withoutAgents)
   const isByteTaken = bases
     .filter(isOnForwardingPath)
     .some(({ hook, origin, rules, tableChains }) => {

@@ -10,9 +10,17 @@ import {
 } from '../forward-policy/plan-policy.ts'
 import type { IptablesSnapshot } from '../iptables-variants.ts'
 import type { CommandLine } from '../nft.ts'
-import { findJumpsInIptables, iptablesScriptFor } from './iptables-script.ts'
-import { findJumpsInNftTable, hasShapeOf, nftScriptFor } from './nft-script.ts'
-import { isIptablesChainOf, isManagedThroughNft, noChains, type OwnChains } from './own-chains.ts'
+import { iptablesScriptFor } from './iptables-script.ts'
+import { hasShapeOf, nftScriptFor } from './nft-script.ts'
+import {
+  findJumps,
+  isIptablesChainOf,
+  isManagedThroughNft,
+  noChains,
+  type OwnChains,
+  targetChainOf,
+  targetOf,
+} from './own-chains.ts'
 import { planFilterTable, planRawTable } from './plan-iptables.ts'
 import { planNftTable } from './plan-nftables.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
@@ -74,7 +82,7 @@ function planIptablesChange(
   return {
     key: `${variant.program} ${table}`,
     wanted,
-    existingJumps: findJumpsInIptables(variant[table], isOurs).length,
+    existingJumps: findJumps(variant[table].rules, targetOf, isOurs).length,
     command: [`${variant.program}-restore`, '--noflush', '-w', '5'],
     script: lines.length > 0 ? [`*${table}`, ...lines, 'COMMIT', ''].join('\n') : '',
     policy,
@@ -103,7 +111,7 @@ const planNftChanges = ({ name, snapshot, state, written }: PlanInputs): TableCh
       key: tableName,
       needsSecondRound,
       wanted,
-      existingJumps: findJumpsInNftTable(opened).length,
+      existingJumps: findJumps(table.chains, targetChainOf, isOurs).length,
       command: ['nft', '-f', '-'],
       script: isUpToDate ? '' : nftScriptFor(opened, wanted).join('\n'),
     }

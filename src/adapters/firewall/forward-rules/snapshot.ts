@@ -28,7 +28,14 @@ import {
   parseIptablesTable,
   tablesManagedByIptables,
 } from '../iptables-variants.ts'
-import { type NftTable, parseBaseChains, parseNftTable, tablesWithChain } from '../nft-chains.ts'
+import {
+  type ListedChain,
+  type NftTable,
+  parseChainList,
+  parseNftTable,
+  seesFamily,
+  tableOf,
+} from '../nft-chains.ts'
 import { listNftRuleTexts, runListing } from '../nft-listing.ts'
 import { isStarlingTable } from '../own-tables.ts'
 import { ignoreMissingProgram, ProgramError, runProgramAllowingNonzeroExit } from '../program.ts'
@@ -36,27 +43,28 @@ import { isManagedThroughNft } from './own-chains.ts'
 
 export interface FirewallSnapshot {
   readonly iptables: readonly IptablesSnapshot[]
-  readonly mangle: readonly IptablesVariantDump[]
   /** The nftables tables that may mark or filter forwarded packets or have chains of ours, by family and name. */
   readonly nftTables: ReadonlyMap<string, NftTable>
   /** The nftables tables that iptables can read, such as `ip filter`. */
   readonly managedByIptables: ReadonlySet<string>
   readonly hasNft: boolean
-  /** Also knows the chains of tables whose rules could not be read. */
-  hasNftChain(table: string, chain: string): boolean
+  /** Also has the chains of tables whose rules could not be read. */
+  readonly nftChains: readonly ListedChain[]
   /** The agent's change to IP forwarding since the boot. Forwarding that is still off counts as `switched-on`. */
   readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
   readonly defaultRouteLinks: readonly string[]
   /** The families in which the operator has made the host a router. Read only for `allowFrom` and the policy. */
   readonly routerFamilies: readonly Family[]
   readonly macsByBridge: ReadonlyMap<string, string>
-  /** The chains that judge the host's own packets, in all tables. */
-  readonly outputs: Readonly<Record<Family, readonly BaseChain[]>>
+  /** The base chains of all tables that were read, except those for input. */
+  readonly chains: Readonly<Record<Family, readonly BaseChain[]>>
   /** The rules in nft's language, by family, table and chain. Read only for tables with a forward and an output chain. */
   readonly nftRuleTexts: ReadonlyMap<string, readonly string[]>
   /** Undefined if the policy of FORWARD is not starling's concern. */
   readonly policy: PolicyFacts | undefined
   readonly isIptablesUnreadable: boolean
+  /** True if nft has written rules into a table `filter`, which iptables then leaves out. */
+  readonly hasIncompatibleFilter: boolean
   /** Why some rules are missing from the snapshot. */
   readonly failures: readonly ProgramError[]
 }
@@ -113,54 +121,51 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
       iptables.push({ ...variant, filter, raw: parseIptablesTable(saveOutput, 'raw') })
     }
   }
-  const listed = await listChains().catch((thrown) => noteFailure(thrown) ?? '{}')
   // A drop in iptables' other tables is deliberate. So are kube-proxy's, and its table can take megabytes.
   const known = new Set([...managed, 'ip mangle', 'ip6 mangle', 'ip security', 'ip6 security'])
-  const filtering = (poolFamilies ?? [])
-    .flatMap((family) => parseBaseChains(listed ?? '{}', family, known, isNotInput))
-    .filter(({ table }) => table !== 'kube-proxy')
-    .filter(({ table }) => !isStarlingTable(table, ownTables))
-  const opened = tablesWithChain(listed ?? '{}', (table, chain) =>
-    isManagedThroughNft(name, chain, { isManaged: managed.has(table) }),
-  )
+  const listed = await listChains(known).catch((thrown) => noteFailure(thrown) ?? [])
+  const mayFilter = ({ family, table, hook }: ListedChain) =>
+    hook &&
+    hook !== 'input' &&
+    poolFamilies?.some((v) => seesFamily(family, v)) &&
+    table !== 'kube-proxy' &&
+    !isStarlingTable(table, ownTables)
+  const isOurs = (chain: ListedChain) =>
+    isManagedThroughNft(name, chain.name, { isManaged: managed.has(tableOf(chain)) })
   const nftTables = new Map<string, NftTable>()
-  for (const table of new Set([
-    ...filtering.map((each) => `${each.family} ${each.table}`),
-    ...opened,
-  ]))
+  for (const table of new Set(
+    listed?.filter((each) => mayFilter(each) || isOurs(each)).map(tableOf),
+  ))
     await runListing(['nft', '--json', 'list', 'table', ...table.split(' ')])
       .then((listing) => nftTables.set(table, parseNftTable(listing, known, isNotInput)))
       .catch((thrown) => noteFailure(namingTable(table, thrown)))
-  const outputsIn = (family: Family): BaseChain[] => [
+  const chainsIn = (family: Family): BaseChain[] => [
     ...[...iptables, ...mangle]
       .filter((each) => each.family === family)
-      .flatMap(({ saveOutput }) => parseIptablesChains(saveOutput, isOutput)),
-    ...[...nftTables]
-      .filter(([table]) => !table.startsWith(family === 4 ? 'ip6 ' : 'ip '))
-      .flatMap(([, { baseChains }]) => baseChains.filter(isOutput)),
+      .flatMap(({ saveOutput }) => parseIptablesChains(saveOutput, isNotInput)),
+    ...[...nftTables.values()]
+      .flatMap(({ baseChains }) => baseChains)
+      .filter(({ origin }) => seesFamily(origin.family, family)),
   ]
   const copyable = [...nftTables].filter(
     ([, { isLocked, baseChains }]) =>
       desired?.opens &&
       !isLocked &&
       baseChains.some(({ hook }) => hook === 'forward') &&
-      baseChains.some((chain) => isOutput(chain) && chain.rules.length > 0),
+      baseChains.some((chain) => chain.hook === 'output' && chain.rules.length > 0),
   )
   const nftRuleTexts = await listNftRuleTexts(copyable.map(([table]) => table)).catch(noteFailure)
   return {
-    outputs: { 4: outputsIn(4), 6: outputsIn(6) },
+    chains: { 4: chainsIn(4), 6: chainsIn(6) },
     nftRuleTexts: nftRuleTexts ?? new Map(),
-    policy:
-      policy &&
-      (await readPolicyFacts(policy, iptables, { isLegacyDefault, hasIncompatibleFilter })),
+    policy: policy && (await readPolicyFacts(policy, iptables, { isLegacyDefault })),
     isIptablesUnreadable,
+    hasIncompatibleFilter,
     iptables,
-    mangle,
     nftTables,
     managedByIptables: managed,
     hasNft: listed !== undefined,
-    hasNftChain: (table, chain) =>
-      tablesWithChain(listed ?? '{}', (_, each) => each === chain).includes(table),
+    nftChains: listed ?? [],
     forwarding: { 4: readForwardingChange(4), 6: readForwardingChange(6) },
     defaultRouteLinks: readFileOrEmpty('/proc/net/route').match(/^\S+(?=\t00000000\t)/gm) ?? [],
     routerFamilies: families.filter(
@@ -176,7 +181,6 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
   }
 }
 
-const isOutput = ({ hook }: Pick<BaseChain, 'hook'>): boolean => hook === 'output'
 const isNotInput = ({ hook }: Pick<BaseChain, 'hook'>): boolean => hook !== 'input'
 
 /** Says in which table an error occurred. A write fails, for example, if only the table's creator may change it. */
@@ -192,9 +196,9 @@ function readForwardingChange(family: Family): ForwardingChangeByAgent {
   return saved === 'none' && isForwardingOff(family) ? 'switched-on' : saved
 }
 
-/** Lists all chains as JSON. Returns undefined if nft is missing or fails, as on a kernel without nftables. */
-async function listChains(): Promise<string | undefined> {
+/** Returns undefined if nft is missing or fails, as on a kernel without nftables. */
+async function listChains(managed: ReadonlySet<string>): Promise<ListedChain[] | undefined> {
   const words = ['nft', '--json', 'list', 'chains'] as const
   const result = await runProgramAllowingNonzeroExit(words).catch(ignoreMissingProgram)
-  return result?.exitCode === 0 ? result.stdout : undefined
+  return result?.exitCode === 0 ? parseChainList(result.stdout, managed) : undefined
 }

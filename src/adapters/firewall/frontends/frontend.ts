@@ -1,6 +1,5 @@
 /** The interface of a firewall's front end: the program or file through which the operator manages its rules. */
 
-import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { FirewallSite } from '../../../core/kernel/firewall-needs.ts'
 import { evaluateIgnoringUnknownRules } from '../evaluate-chains.ts'
 import type { CommandLine } from '../nft.ts'
@@ -24,23 +23,63 @@ export type FirewallStep =
   /** A shell line that only the operator runs. */
   | { readonly type: 'manual'; readonly line: string; readonly remark?: string }
 
-/**
- * Returns the sources and destinations for which to open a port of the gateway. A container with several networks
- * sends through its default route, so Docker's bridges are included. `wildcard` matches the rest of a name.
- */
-export function gatewayOpenings(
-  { need, flow, chain }: ChainRefusal,
-  { bridge, pools, hasDocker }: FrontendSite,
-  wildcard: string,
-): ({ readonly pool: Prefix } & ({ readonly link: string } | { readonly from: Prefix }))[] {
-  const own = pools.filter(({ family }) => family === flow.family)
-  const from = need.kind === 'gateway-port' && need.bridge === '' && need.from
-  if (from) return own.map((pool) => ({ from, pool }))
-  const others = (flow.iif === bridge && hasDocker ? ['docker0', `br-${wildcard}`] : []).filter(
-    (iif) => evaluateIgnoringUnknownRules(chain, { ...flow, iif }).type === 'drop',
-  )
-  return own.flatMap((pool) => [flow.iif ?? bridge, ...others].map((link) => ({ link, pool })))
+/** The packets that one new rule accepts. A port without a protocol is opened for TCP and UDP. */
+export type Opening = Partial<Record<'iif' | 'oif' | 'from' | 'to' | 'protocol', string>> & {
+  readonly port?: number
+  readonly isEstablished?: true
 }
+
+/** `wildcard` matches the rest of an interface's name. */
+export function openingsFor(
+  refusal: ChainRefusal,
+  site: FrontendSite,
+  wildcard: string,
+): Opening[] {
+  const { need, flow, chain } = refusal
+  const { bridge, hasDocker } = site
+  const pool = poolOf(refusal, site)
+  switch (need.kind) {
+    case 'port':
+    case 'outgoing':
+      return [
+        {
+          protocol: need.protocol,
+          port: need.port,
+          ...('isToContainers' in need && { oif: bridge }),
+        },
+      ]
+    case 'listed':
+      return [
+        { from: need.from.text, to: pool },
+        { from: pool, to: need.from.text, isEstablished: true },
+      ]
+    case 'gateway-port': {
+      const gateway = { to: pool, port: need.port }
+      if (need.bridge === '' && need.from) return [{ ...gateway, from: need.from.text }]
+      // A container with several networks sends through its default route, so Docker's bridges are included.
+      const others = (flow.iif === bridge && hasDocker ? ['docker0', `br-${wildcard}`] : []).filter(
+        (iif) => evaluateIgnoringUnknownRules(chain, { ...flow, iif }).type === 'drop',
+      )
+      return [flow.iif ?? bridge, ...others].map((iif) => ({ ...gateway, iif }))
+    }
+    case 'forwarding':
+      return flow.iif === bridge
+        ? [{ iif: bridge }, { oif: bridge, isEstablished: true }]
+        : [{ oif: bridge, from: pool }]
+    case 'relay':
+      return [{ iif: need.device, oif: need.device }]
+    case 'dnat':
+      return []
+    default:
+      return need satisfies never
+  }
+}
+
+/** Puts each keyword before its value, and leaves out those that have none. */
+export const joinOptions = (options: Record<string, string | number | undefined>): string =>
+  Object.entries(options)
+    .flatMap(([keyword, value]) => (value ? `${keyword} ${value}` : []))
+    .join(' ')
 
 /** True if the chain drops the flow only by its policy, so that a rule at its end admits it. */
 export const isRefusedByPolicy = ({ rule }: ChainRefusal): boolean => rule.startsWith('policy ')

@@ -3,14 +3,14 @@
 import { existsSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
 import { hostPath } from '../../../ports/host-path.ts'
-import type { ChainRefusal } from '../refusals.ts'
+import type { FirewallFlow } from '../evaluate-chains.ts'
 import {
   type FirewallFrontend,
   type FirewallStep,
-  type FrontendSite,
-  gatewayOpenings,
   isRefusedByPolicy,
-  poolOf,
+  joinOptions,
+  type Opening,
+  openingsFor,
 } from './frontend.ts'
 
 /** The files from which Debian and Red Hat load the rules at boot. */
@@ -30,8 +30,8 @@ export const iptables: FirewallFrontend = {
       const program = `${flow.family === 4 ? 'iptables' : 'ip6tables'}${origin.isLegacy ? '-legacy' : ''}`
       const file = savedRulesFiles[flow.family].find((path) => existsSync(hostPath(path)))
       const place = `${isRefusedByPolicy(refusal) ? '-A' : '-I'} ${origin.chain}`
-      return matchesFor(refusal, site).flatMap((match): FirewallStep[] => {
-        const rule = `${place} ${match} -j ACCEPT`
+      return openingsFor(refusal, site, '+').flatMap((opening): FirewallStep[] => {
+        const rule = `${place} ${formatMatch(opening, flow)} -j ACCEPT`
         const line = `${program} ${rule}`
         if (!file) return [{ type: 'manual', line, remark: unsavedRemark }]
         // Edit the file, because saving all running rules would also save those of Docker and starling.
@@ -44,35 +44,13 @@ export const iptables: FirewallFrontend = {
 const unsavedRemark =
   'This host has no file of saved rules, so also add the commands to the script that sets up its firewall.'
 
-function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
-  const { need, flow } = refusal
-  switch (need.kind) {
-    case 'port':
-    case 'outgoing':
-      return [
-        `${'isToContainers' in need ? `-o ${flow.oif} ` : ''}-p ${need.protocol} --dport ${need.port}`,
-      ]
-    case 'listed':
-      return [
-        `-s ${need.from.text} -d ${poolOf(refusal, site)}`,
-        `-s ${poolOf(refusal, site)} -d ${need.from.text} -m conntrack --ctstate RELATED,ESTABLISHED`,
-      ]
-    case 'gateway-port':
-      return gatewayOpenings(refusal, site, '+').map(
-        (each) =>
-          `${'link' in each ? `-i ${each.link}` : `-s ${each.from.text}`} -d ${each.pool.text} -p ${flow.protocol} --dport ${need.port}`,
-      )
-    case 'forwarding':
-      return flow.iif === site.bridge
-        ? [`-i ${site.bridge}`, `-o ${site.bridge} -m conntrack --ctstate RELATED,ESTABLISHED`]
-        : site.pools
-            .filter(({ family }) => family === flow.family)
-            .map(({ text }) => `-o ${site.bridge} -s ${text}`)
-    case 'relay':
-      return [`-i ${need.device} -o ${need.device}`]
-    case 'dnat':
-      return []
-    default:
-      return need satisfies never
-  }
-}
+const formatMatch = (opening: Opening, flow: FirewallFlow): string =>
+  joinOptions({
+    '-i': opening.iif,
+    '-o': opening.oif,
+    '-s': opening.from,
+    '-d': opening.to,
+    '-p': opening.port && flow.protocol,
+    '--dport': opening.port,
+    '-m conntrack --ctstate': opening.isEstablished && 'RELATED,ESTABLISHED',
+  })

@@ -5,13 +5,12 @@ import { nftKeywordByFamily } from '../../../core/kernel/tables/table.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { hostPath } from '../../../ports/host-path.ts'
 import { readFileOrEmpty } from '../config-files.ts'
-import type { ChainRefusal } from '../refusals.ts'
 import {
   type FirewallFrontend,
-  type FrontendSite,
-  gatewayOpenings,
   isRefusedByPolicy,
-  poolOf,
+  joinOptions,
+  type Opening,
+  openingsFor,
 } from './frontend.ts'
 
 /** The file from which the host loads its rules at boot. */
@@ -31,8 +30,9 @@ export const nftables: FirewallFrontend = {
       const table = `${origin.family} ${origin.table}`
       const chain = `${table} ${origin.chain}`
       const verb = isRefusedByPolicy(refusal) ? 'add' : 'insert'
-      const rules = matchesFor(refusal, site).map(
-        (match) => `${verb} rule ${chain} ${match} accept`,
+      const ip = nftKeywordByFamily[refusal.flow.family]
+      const rules = openingsFor(refusal, site, '*').map(
+        (opening) => `${verb} rule ${chain} ${formatMatch(opening, ip)} accept`,
       )
       // A rule for a missing chain would make the whole file fail, and the host boot without a firewall.
       const isInFile =
@@ -49,36 +49,12 @@ export const nftables: FirewallFrontend = {
   },
 }
 
-function matchesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
-  const { need, flow } = refusal
-  const ip = nftKeywordByFamily[flow.family]
-  switch (need.kind) {
-    case 'port':
-    case 'outgoing':
-      return [
-        `${'isToContainers' in need ? `oifname "${flow.oif}" ` : ''}${need.protocol} dport ${need.port}`,
-      ]
-    case 'listed':
-      return [
-        `${ip} saddr ${need.from.text} ${ip} daddr ${poolOf(refusal, site)}`,
-        `${ip} saddr ${poolOf(refusal, site)} ${ip} daddr ${need.from.text} ct state established,related`,
-      ]
-    case 'gateway-port':
-      return gatewayOpenings(refusal, site, '*').map(
-        (each) =>
-          `${'link' in each ? `iifname "${each.link}"` : `${ip} saddr ${each.from.text}`} ${ip} daddr ${each.pool.text} meta l4proto { tcp, udp } th dport ${need.port}`,
-      )
-    case 'forwarding':
-      return flow.iif === site.bridge
-        ? [`iifname "${site.bridge}"`, `oifname "${site.bridge}" ct state established,related`]
-        : site.pools
-            .filter(({ family }) => family === flow.family)
-            .map(({ text }) => `oifname "${site.bridge}" ${ip} saddr ${text}`)
-    case 'relay':
-      return [`iifname "${need.device}" oifname "${need.device}"`]
-    case 'dnat':
-      return []
-    default:
-      return need satisfies never
-  }
-}
+const formatMatch = ({ iif, oif, from, to, protocol, port, isEstablished }: Opening, ip: string) =>
+  joinOptions({
+    iifname: iif && `"${iif}"`,
+    oifname: oif && `"${oif}"`,
+    [`${ip} saddr`]: from,
+    [`${ip} daddr`]: to,
+    [`${protocol ?? 'meta l4proto { tcp, udp } th'} dport`]: port,
+    'ct state': isEstablished && 'established,related',
+  })

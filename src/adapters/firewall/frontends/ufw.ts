@@ -4,10 +4,10 @@ import type { IptablesTable } from '../iptables-variants.ts'
 import type { ChainRefusal } from '../refusals.ts'
 import {
   type FirewallFrontend,
-  type FrontendSite,
-  gatewayOpenings,
   isRefusedByPolicy,
-  poolOf,
+  joinOptions,
+  type Opening,
+  openingsFor,
 } from './frontend.ts'
 
 export const ufw: FirewallFrontend = {
@@ -22,7 +22,12 @@ export const ufw: FirewallFrontend = {
     refusals
       // `ufw allow` would replace the operator's own rule, or come after it.
       .filter(({ rule }) => !/ ufw6?-user-/.test(rule))
-      .flatMap((refusal) => rulesFor(refusal, site))
+      .flatMap((refusal) =>
+        openingsFor(refusal, site, '+')
+          // ufw accepts established connections by itself.
+          .filter(({ isEstablished }) => !isEstablished)
+          .map((opening) => formatRule(opening, refusal)),
+      )
       .map((rule) => {
         const words = rule.split(' ')
         const route = words[0] === 'route' ? words.splice(0, 1) : []
@@ -40,31 +45,9 @@ export const doesUfwDenyRouting = ({ rules }: IptablesTable): boolean =>
     rules.get(`${name}-skip-to-policy-forward`)?.some((rule) => /^-j (DROP|REJECT)/.test(rule)),
   )
 
-function rulesFor(refusal: ChainRefusal, site: FrontendSite): string[] {
-  const { need, flow } = refusal
-  switch (need.kind) {
-    case 'port':
-      return [`allow ${need.port}/${need.protocol}`]
-    case 'outgoing':
-      return need.isToContainers
-        ? [`allow out on ${site.bridge} to any port ${need.port} proto tcp`]
-        : [`allow out ${need.port}/${need.protocol}`]
-    case 'listed':
-      return [`route allow from ${need.from.text} to ${poolOf(refusal, site)}`]
-    case 'gateway-port':
-      return gatewayOpenings(refusal, site, '+').map(
-        (each) =>
-          `allow ${'link' in each ? `in on ${each.link}` : `from ${each.from.text}`} to ${each.pool.text} port ${need.port}`,
-      )
-    case 'forwarding':
-      return flow.iif === site.bridge
-        ? [`route allow in on ${site.bridge}`]
-        : site.pools.map(({ text }) => `route allow out on ${site.bridge} from ${text}`)
-    case 'relay':
-      return [`route allow in on ${need.device} out on ${need.device}`]
-    case 'dnat':
-      return []
-    default:
-      return need satisfies never
-  }
+function formatRule(opening: Opening, { chain: { hook } }: ChainRefusal): string {
+  const { iif, oif, from, to, protocol, port } = opening
+  if (protocol && !oif) return `allow ${hook === 'output' ? 'out ' : ''}${port}/${protocol}`
+  const ends = { 'in on': iif, 'out on': oif, from, to: to ?? (port && 'any') }
+  return `${hook === 'forward' ? 'route ' : ''}allow ${joinOptions({ ...ends, port, proto: protocol })}`
 }

@@ -30,7 +30,6 @@ function inputsOf({ marker, lines, family = 4, isRouter, ...facts }: Host): Poli
       expectsDocker: false,
       bridge: 'starling0',
       variants: [variant],
-      hasIncompatibleFilter: false,
       wouldDockerDrop: true,
       dockerBridges: ['docker0'],
       guestBridges: [],

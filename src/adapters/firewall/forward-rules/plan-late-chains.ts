@@ -1,10 +1,10 @@
 /**
- * Plans how containers get past a blanket refusal to the outside. If it also refuses the runtime's default network, they
- * get only as far as the host's own packets, so that a VPN's kill switch holds for them too.
+ * Plans the late chain, by which containers get past a blanket refusal. If that also refuses the runtime's default network,
+ * they get only as far as the host's own packets, so that a VPN's kill switch holds for them too.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { type Prefix, parsePrefix, prefix } from '../../../core/ip/prefix.ts'
+import { type Prefix, prefix } from '../../../core/ip/prefix.ts'
 import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
 import { isInterfaceNameUsableInRules } from '../../../core/kernel/tables/table.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
@@ -12,45 +12,49 @@ import {
   type BaseChain,
   evaluateIgnoringUnknownRules,
   findPossibleDrops,
+  parseRuleAddress,
   sampleFlowOfStranger,
 } from '../evaluate-chains.ts'
-import type { PacketMatch } from '../packet-match.ts'
+import type { Formatter, PacketMatch } from '../packet-match.ts'
 import { containerMatchesOf } from './accepted-packets.ts'
+import { copyChains } from './own-chains.ts'
+import type { FirewallSnapshot } from './snapshot.ts'
 
-interface WayOutInputs {
+interface LateChainInputs {
   readonly state: ForwardTableState
   readonly families: readonly Family[]
   /** The forward chains of one table, as they would be without starling. */
   readonly bases: readonly BaseChain[]
-  /** The output chains of all tables. */
-  readonly outputs: Readonly<Record<Family, readonly BaseChain[]>>
-}
-
-export interface WayOut {
-  /** The rules at the end of the late chain. `host` is a jump to the copy of `copied`. */
-  readonly verdicts: readonly (readonly [PacketMatch, 'accept' | 'return' | 'host'])[]
-  /** The table's own output chain. The kernel runs a copy of it, so its sets and matches need not be understood. */
-  readonly copied?: BaseChain | undefined
+  readonly chains: FirewallSnapshot['chains']
+  readonly names: Readonly<Record<'late' | 'host', string>>
+  /** The packets that are accepted besides the containers' own. */
+  readonly accepted: readonly PacketMatch[]
+  readonly format: Formatter
+  /** Returns the rules of one of the table's chains, or undefined if it has no such chain. */
+  rulesOf(chain: string): readonly string[] | undefined
 }
 
 /** Rules that concern only some of the host's processes, or that belong to Kubernetes. A copy leaves them out. */
-export const rulesOfSomeProcesses =
+const rulesOfSomeProcesses =
   /-m (owner|cgroup) |\b(sk[ug]id|cgroup|socket|queue|NFQUEUE)\b| (KUBE|cali)-/
 
 const defaultBridges = ['docker0', 'podman0']
 
-export function planWayOut({ state, families, bases, outputs }: WayOutInputs): WayOut {
+/** The kernel runs a copy of the table's own output chain, so its sets and matches need not be understood. */
+export function planLateChains(inputs: LateChainInputs): Map<string, readonly string[]> {
+  const { state, families, bases, chains, names, accepted, format, rulesOf } = inputs
   const { outbound } = containerMatchesOf(state)
   const links = [...new Set([...state.uplinks, ...state.links])]
     .filter((link) => link !== state.bridge && !state.runtimeBridges.includes(link))
     .filter(isInterfaceNameUsableInRules)
   const refusing = families
     .filter((v) => bases.some((base) => refusesDefaultNetwork(base, v, { ...state, links })))
-    .flatMap((family) => outputs[family].map((chain) => ({ family, chain })))
+    .flatMap((family) => chains[family].map((chain) => ({ family, chain })))
+    .filter(({ chain }) => chain.hook === 'output')
     .filter((each) =>
       ['', ...links].some((link) => findDrops(each.chain, each.family, link).length),
     )
-  if (refusing.length === 0) return { verdicts: [[outbound, 'accept']] }
+  if (refusing.length === 0) return new Map([[names.late, format([...accepted, outbound])]])
   const copied = refusing.find(({ chain }) => isInSameTable(chain, bases[0]))?.chain
   // No rule can jump into another table. A rule there closes the destination that it names, or else the whole interface.
   const destinationsOn = (link: string) =>
@@ -63,15 +67,16 @@ export function planWayOut({ state, families, bases, outputs }: WayOutInputs): W
     return isOpen(oif) ? [{ ...outbound, oif, to }] : oif ? [{ ...outbound, oif }] : []
   })
   const exits = (isOpen('') ? [''] : links.filter(isOpen)).map((oif) => ({ ...outbound, oif }))
-  return {
-    copied,
-    verdicts: [
-      [{ ...outbound, isReply: true }, 'accept'],
-      ...refusals.map((match) => [match, 'return'] as const),
-      ...(copied ? exits : []).map((match) => [match, 'host'] as const),
-      ...(copied?.policy === 'drop' ? [] : exits).map((match) => [match, 'accept'] as const),
-    ],
-  }
+  const late = [
+    ...format([...accepted, { ...outbound, isReply: true }]),
+    ...format(refusals, 'return'),
+    ...format(copied ? exits : [], names.host),
+    ...format(copied?.policy === 'drop' ? [] : exits),
+  ]
+  const forAll = (chain: string) =>
+    rulesOf(chain)?.filter((rule) => !rulesOfSomeProcesses.test(rule))
+  const copies = copied && copyChains(names.host, forAll(copied.origin.chain) ?? ['drop'], forAll)
+  return new Map([[names.late, late], ...(copies ?? [])])
 }
 
 /** False only if no packet of the default network can meet the refusal that other forwarded packets meet. */
@@ -98,7 +103,5 @@ function findDrops(chain: BaseChain, family: Family, oif: string, iif = ''): str
 const isInSameTable = (a: BaseChain, b: BaseChain | undefined): boolean =>
   isDeepEqual({ ...a.origin, chain: '' }, { ...b?.origin, chain: '' })
 
-function destinationOf(rule: string): Prefix | undefined {
-  const [, text = '', length] = /(?:(?<!!) -d| daddr) ([\da-f.:]+)(\/\d+)? /.exec(rule) ?? []
-  return parsePrefix(text + (length ?? (text.includes(':') ? '/128' : '/32')))
-}
+const destinationOf = (rule: string): Prefix | undefined =>
+  parseRuleAddress(/(?:(?<!!) -d| daddr) ([\da-f.:/]+) /.exec(rule)?.[1])
