@@ -28,7 +28,8 @@ export type Hosts = ByHost<LabHost>
 /** The settings that `starling up` writes, plus an IPv6 pool. Forwarding of DNS is off, because the lab has no resolver. */
 const flagsOfUp = [
   ...['--pool', '10.48.0.0/12', '--pool', 'fd00:10::/48'],
-  ...['--masquerade', '--open-forward', '--dns', '--dns-resolver', 'none'],
+  ...['--masquerade', '--open-forward', '--allow-from', 'none'],
+  ...['--dns', '--dns-resolver', 'none'],
 ]
 
 const flowtableDevices = ['eth0', 'starling-x', containerPort]

@@ -26,6 +26,7 @@ import {
   type Repetitions,
   type Way,
 } from './packets.ts'
+import { buildStaticRoutes } from './static-routes.ts'
 
 /** Describes how to report the kernel's clock, which counts either real time or instructions. */
 export interface Clock {
@@ -40,10 +41,11 @@ export interface Clock {
 interface Stage {
   readonly clock: Clock
   readonly hosts: Hosts
-  /** The hosts without starling, which carry Swarm's path. */
+  /** The hosts without starling, which carry Swarm's path and the static routes. */
   readonly bare: Hosts
   readonly starling: ByHost<DualStackContainer>
   readonly swarm: ByHost<DualStackContainer>
+  readonly byHand: ByHost<DualStackContainer>
 }
 
 const loads = ['tcp', 'udp'] as const
@@ -54,6 +56,8 @@ const cases = paths.flatMap((path) =>
 type Case = (typeof cases)[number]
 
 const ratioMinByPath = { near: 1.65, far: 1.07 }
+/** A TCP packet may cost 5 % more than on static routes. */
+const ratioMinToStaticRoutes = 1 / 1.05
 const loopbackPercentMax = 9
 
 export async function measureTraffic(
@@ -67,11 +71,12 @@ export async function measureTraffic(
     const hosts = await addHosts(lab)
     const bare = await addHosts(lab)
     const swarm = await buildOverlay(bare)
+    const byHand = await buildStaticRoutes(bare)
     const figures: Figure[] = []
 
     print('starling with the fast path')
     await startAgents(hosts, program, ['--fast-path'])
-    const stage = { clock, hosts, bare, swarm, starling: await addContainers(hosts) }
+    const stage = { clock, hosts, bare, swarm, byHand, starling: await addContainers(hosts) }
     {
       using _ = await freezeAgentsWithFlowtables(lab, hosts)
       for (const each of cases) {
@@ -112,21 +117,28 @@ const describe = ({ path, family, load }: Case): string =>
   `${load.toUpperCase()} over IPv${family} ${path.text}`
 
 async function compare(
-  { clock, bare, starling, swarm }: Stage,
+  { clock, bare, starling, swarm, byHand }: Stage,
   each: Case,
   condition: string,
   ratioMin?: number,
 ): Promise<Figure[]> {
   const { path, family, load } = each
   const ways = [
-    ...[starling, swarm].map((all) => ({ from: all.first[family], to: all[path.to][family] })),
+    ...[starling, swarm, byHand].map((all) => ({
+      from: all.first[family],
+      to: all[path.to][family],
+    })),
     { from: await endpointOf(bare.first, family), to: await endpointOf(bare[path.to], family) },
   ]
-  const [ours = [], theirs = [], native = []] = await sample(load, ways, clock)
+  const [ours = [], theirs = [], manual = [], native = []] = await sample(load, ways, clock)
   return [
     figure(`${clock.quantity}, ${describe(each)}, ${condition}`, clock.unit, ours, {
       against: { what: "Swarm's path", samples: theirs },
       ...(ratioMin && { goal: { ratioMin } }),
+    }),
+    figure('  the same', clock.unit, ours, {
+      against: { what: 'static routes by hand', samples: manual },
+      ...(load === 'tcp' && { goal: { ratioMin: ratioMinToStaticRoutes } }),
     }),
     figure('  the same', clock.unit, ours, { against: { what: 'host to host', samples: native } }),
   ]

@@ -1,4 +1,4 @@
-/** Compares starling, without and with its fast path, with Swarm's data path, on a kernel that has flowtables. */
+/** Compares starling, without and with its fast path, with Swarm's data path and static routes, on a kernel that has flowtables. */
 
 import { release } from 'node:os'
 import { fileURLToPath } from 'node:url'
