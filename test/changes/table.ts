@@ -25,7 +25,7 @@ const firewall = [
   'adapters/firewall/*',
   'e2e/{firewall,forward-dropped,forward-policy,open-forward}',
   'e2e/drawn-firewalls/*',
-  'runtimes/{firewalls,forward-policy,legacy-iptables,plain-firewalls}',
+  'runtimes/{closed-containers,firewalls,forward-policy,legacy-iptables,plain-firewalls}',
   '**/allow-from',
 ]
 const ownTables = [
@@ -77,7 +77,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/core/lists/**', ['features/**/e2e/{lists,names,released,restore}']],
   ['src/core/liveness/**', ['e2e/{agent-down,cloned-hosts,reclaim}', 'simulations/chaos/e2e/*']],
   ['src/core/routing/**', [...smoke, 'e2e/{agent-down,host-changes,nat,pools,tunnel}']],
-  ['src/core/{host/forward-*,host/firewall-*,kernel/tables/forward.ts}', firewall],
+  ['src/core/{host/forward-*,host/firewall-*,kernel/tables/forward*.ts}', firewall],
 
   ['src/adapters/firewall/**', firewall],
   ['src/adapters/firewall/{firewall,managed-*,nft,own-tables,program,table-*}.ts', ownTables],

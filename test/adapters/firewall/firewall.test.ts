@@ -502,6 +502,17 @@ function rule(): void {
     assert.doesNotMatch(sh('iptables-nft -S'), /starling|connmark/i)
   })
 
+  test('matches the marks of packets on a kernel without xt_connmark', async () => {
+    const port = started(async (words, input = '') => {
+      if (!input.includes('-m connmark')) return runProgram(words, input)
+      throw new ProgramError(`${words[0]}: Warning: Extension connmark revision 0 not supported`)
+    })
+    sh('iptables-nft -P FORWARD DROP')
+    assert.deepEqual(await configure(opening(4), port), fine)
+    assert.match(sh('iptables-nft -S STARLING'), /-m mark --mark 0x53/)
+    assert.match(sh('nft list table inet starling-forward'), /chain unmark/)
+  })
+
   for (const program of ['iptables-nft', 'iptables-legacy']) {
     test(`follows what the operator adds to Docker's chain later, with ${program}`, async () => {
       const other = createFirewall({

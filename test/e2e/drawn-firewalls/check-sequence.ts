@@ -36,8 +36,9 @@ export async function checkSequence(
   host: HostFirewall,
   network: Network,
 ): Promise<void> {
-  const { docker, dockerUser, allowFrom } = sequence.ruleset
-  const ruleset = { ...sequence.ruleset, dockerUser: docker ? (dockerUser ?? []) : [] }
+  const { docker, allowFrom } = sequence.ruleset
+  const hasDockerUser = docker && docker !== 'nftables'
+  const ruleset = hasDockerUser ? sequence.ruleset : { ...sequence.ruleset, dockerUser: [] }
   const steps = ['up', ...sequence.steps] as const
   const observe = async (each: Ruleset, desired?: DesiredForwardRules) => {
     await using history = new HostHistory(host, each, desired)
@@ -47,9 +48,7 @@ export async function checkSequence(
     return observations
   }
   const without = await observe(ruleset)
-  const operator = docker
-    ? await observe({ ...ruleset, docker: undefined, dockerUser: [] })
-    : without
+  const operator = docker ? await observe({ ...ruleset, docker: undefined }) : without
   const desired = { ...usualRules, allowFrom: allowFrom && inBothFamilies(...allowFrom) }
   let unseen: Step[] = []
   let named: readonly string[] = []
@@ -86,20 +85,18 @@ function checkStrangers(comparison: Comparison): void {
   const { when, ruleset, now, without, operator, unseen, sinceBoot } = comparison
   const { allowFrom, firewall, dockerUser = [] } = ruleset
   const listed = inBothFamilies(...(allowFrom ?? []))
-  const unlisted = [...calls.inbound, ...calls.toService].filter(
-    ({ client, family }) =>
-      !listed.some((each) => containsAddress(each, addressOf(client, family))),
-  )
   // These are the limits that docs/reference/firewall.md lists for a stopped agent.
   const isTableGone =
     unseen.includes('flush ruleset') || (unseen.includes('reload') && firewall === 'nftables')
   const isMeshAhead = sinceBoot.includes('start a mesh VPN') && !comparison.isRunning
-  if (allowFrom && !isTableGone)
-    expect(
-      `${when}, only listed machines get in`,
-      unlisted,
-      (call) => !now(call).arrives || (isMeshAhead && call.client === 'laptop'),
+  const unlisted = [...calls.inbound, ...calls.toService]
+    .filter(({ client }) => !(isMeshAhead && client === 'laptop'))
+    .filter(
+      ({ client, family }) =>
+        !listed.some((each) => containsAddress(each, addressOf(client, family))),
     )
+  if (allowFrom && !isTableGone)
+    expect(`${when}, only listed machines get in`, unlisted, (call) => !now(call).arrives)
   if (!allowFrom && unseen.includes('rewrite bans')) return
   const admitsByDockerUser =
     firewall.endsWith('firewalld') && dockerUser.some(({ verdict }) => verdict === 'accept')

@@ -92,7 +92,7 @@ export class HostHistory implements AsyncDisposable {
       await using command = startAgent({ expectsDocker })
       await command.settle(this.#desired)
     }
-    if (!this.#ruleset.docker) return
+    if (!this.#ruleset.docker && !this.#ruleset.dockerUser?.length) return
     await runDropIn(true)
     addDockerRules(this.#ruleset)
     await runDropIn(false)

@@ -262,6 +262,7 @@ if (await rerunOffline(import.meta.url))
         () => sh('iptables-nft -I DOCKER-USER -i eth0 -j DROP'),
       ],
       ['a new host', [], () => runAgent({ ...withVpn, cluster: inBothFamilies('10.48.0.0/20') })],
+      ['allowFrom=any', [], () => runAgent(usualRules)],
     ] as const)
       await t.test(
         `${event} ends the running connections of: ${ended[0] ?? 'nobody'}`,
@@ -276,6 +277,42 @@ if (await rerunOffline(import.meta.url))
             stopped.map(({ client }) => client),
             ended,
           )
+        },
+      )
+
+    for (const [program, rules] of Object.entries({
+      'wg-quick': 'meta l4proto udp meta mark set ct mark',
+      Tailscale: 'ct state established,related meta mark set ct mark \\& 0xff0000',
+    }))
+      await t.test(`connections survive if ${program} begins to use their marks`, async () => {
+        await start({ ...open, rules: [rule('port', 'udp/53', 'drop')] }, '', withVpn)
+        await network.tryCalls(running)
+        sh(`nft add table inet vpn; nft 'add chain inet vpn c { type filter hook prerouting priority -150; }'
+          nft add rule inet vpn c ${rules}`)
+        await runAgent(withVpn)
+        assert.ok((await network.continueCalls(running)).every(({ isAnswered }) => isAnswered))
+      })
+
+    for (const [kind, script] of Object.entries({
+      'in iptables': `iptables-nft -P FORWARD DROP; iptables-nft -P OUTPUT DROP
+        iptables-nft -A OUTPUT -o wg0 -j ACCEPT; iptables-nft -A OUTPUT -p udp --dport 1194 -j ACCEPT`,
+      "that exempts the VPN's user": `nft 'table inet vpn { chain f { type filter hook forward priority 0; policy drop; }
+        chain o { type filter hook output priority 0; policy drop; meta skuid 990 accept; oifname wg0 accept; }; }'`,
+    }))
+      await t.test(
+        `a kill switch ${kind} ends running connections, except in the tunnel`,
+        async () => {
+          const leaving = (['internet', 'laptop'] as const).map(
+            (server) =>
+              ({ client: 'container', server, family: 4, protocol: 'udp', port: 53 }) as const,
+          )
+          const arrivals = async () =>
+            (await network.continueCalls(leaving)).map(({ arrivedFrom }) => Boolean(arrivedFrom))
+          await start(open, '', { allowFrom: [] })
+          assert.deepEqual(await arrivals(), [true, true])
+          sh(script)
+          await runAgent({ ...usualRules, allowFrom: [] })
+          assert.deepEqual(await arrivals(), [false, true])
         },
       )
 

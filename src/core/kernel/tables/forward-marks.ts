@@ -77,7 +77,7 @@ export function packetMarkChains(used: readonly ForwardMark[]): MarkChains {
   return {
     marking: marks.map((name) => ({
       name,
-      rules: used.includes(name) ? [ruleToMarkPacket(name)] : [],
+      rules: used.includes(name) ? [...rulesToClearConnectionMark, ruleToMarkPacket(name)] : [],
     })),
     bases: [
       { name: 'forward', base: forwardBase, rules: ['goto judge'] },
@@ -85,6 +85,16 @@ export function packetMarkChains(used: readonly ForwardMark[]): MarkChains {
     ],
   }
 }
+
+/** Matches both marks of connections, which differ in one bit. */
+const hasConnectionMark = (carrier: MarkCarrier): string =>
+  `${nftMarkKeys[carrier]} & 0xfe000000 == ${formatMark(forwardMarks.connection.late)}`
+
+/** A connection may still have our mark, which a program like wg-quick copies to each of its packets. */
+const rulesToClearConnectionMark = [
+  `${hasConnectionMark('connection')} ${hasConnectionMark('packet')} meta mark set 0`,
+  `${hasConnectionMark('connection')} ct mark set 0`,
+]
 
 const ruleToMarkPacket = (mark: ForwardMark): string =>
   `meta mark & ${formatMark(forwardMarks.mask)} == 0 meta mark set meta mark | ${formatMark(forwardMarks.packet[mark])}`
