@@ -57,7 +57,7 @@ type Case = (typeof cases)[number]
 
 const ratioMinByPath = { near: 1.65, far: 1.07 }
 /** A TCP packet may cost 5 % more than on static routes. */
-const ratioMinToStaticRoutes = 1 / 1.05
+const ratioMinToStaticRoutes = 0.9524
 const loopbackPercentMax = 9
 
 export async function measureTraffic(

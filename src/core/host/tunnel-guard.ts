@@ -30,6 +30,7 @@ export function createTunnelGuardResource(
     // exempt containers' packets. Without the exemption, NAT would give a container's spoofed packet a valid source
     // address.
     const gateways = bridge === '' ? [] : activeSubnets().map(gatewayOf)
+    const nextHops = paths.ownUnderlay?.nextHops
     const compute = (): TunnelGuardConfig => {
       const { allowedTunnelSenders } = paths
       return {
@@ -39,6 +40,7 @@ export function createTunnelGuardResource(
         gateways,
         bridge,
         probePort,
+        nextHops,
         hosts: paths.tunnelPeerAddresses,
         sources: outermostPrefixes(sources),
         inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
@@ -47,7 +49,7 @@ export function createTunnelGuardResource(
     }
     const revision = paths.tunnelRevision + router.reachableRevision
     return throttledCache(
-      { localState: [sources, announced, gateways, untracked], revision },
+      { localState: [sources, announced, gateways, untracked, nextHops], revision },
       compute,
     )
   })

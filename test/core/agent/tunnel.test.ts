@@ -82,6 +82,7 @@ describe('a host behind a router', () => {
       device: 'starling-x',
       bridge: 'starling0',
       probePort: 7946,
+      nextHops: host.agent.view().own.nextHops,
       isTracked: true,
     })
     const created = host

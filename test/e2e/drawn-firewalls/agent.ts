@@ -67,10 +67,9 @@ export interface RunningAgent extends AsyncDisposable {
 
 export function startAgent({ expectsDocker = false } = {}): RunningAgent {
   const writes: string[] = []
+  const options = { name: 'starling', ownTables: starlingNftTables, clock: realClock }
   const firewall = createFirewall({
-    name: 'starling',
-    ownTables: starlingNftTables,
-    clock: realClock,
+    ...options,
     expectsDocker,
     listen: (handlers) => new NftablesListener(handlers),
     write(words, input = '') {
@@ -86,9 +85,10 @@ export function startAgent({ expectsDocker = false } = {}): RunningAgent {
       assert.ok(round < 3 || writes.length === 0, `the agent keeps writing:\n${writes.join('\n')}`)
     }
     const request = desired && { site, needs: needsOf(desired), links: desired.uplinks, outer: [] }
-    // Ending the survey discards the cached rules, whose age would otherwise depend on the clock.
-    await firewall.reconcile({ resource: 'survey', desired: undefined })
-    const { findings } = await firewall.reconcile({ resource: 'survey', desired: request })
+    // A second adapter surveys, because the first would list a large ruleset again only after a pause.
+    const surveyor = createFirewall(options)
+    await using _surveyor = { [Symbol.asyncDispose]: surveyor.stop }
+    const { findings } = await surveyor.reconcile({ resource: 'survey', desired: request })
     const { blockage, filteringRules = [], dockerRules = [] } = findings ?? {}
     return {
       namedRules: [...(blockage ? [blockage.rule] : []), ...filteringRules, ...dockerRules],

@@ -89,7 +89,8 @@ function checkStrangers(comparison: Comparison): void {
   const isTableGone =
     unseen.includes('flush ruleset') || (unseen.includes('reload') && firewall === 'nftables')
   const isMeshAhead = sinceBoot.includes('start a mesh VPN') && !comparison.isRunning
-  const unlisted = [...calls.inbound, ...calls.toService]
+  // A flush also deletes the rules of service addresses, whose stand-ins here stay.
+  const unlisted = [...calls.inbound, ...(isTableGone ? [] : calls.toService)]
     .filter(({ client }) => !(isMeshAhead && client === 'laptop'))
     .filter(
       ({ client, family }) =>

@@ -25,6 +25,8 @@ export interface TunnelGuardConfig extends TunnelSnatConfig {
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if the tunnel's outer UDP packets bypass connection tracking. */
   readonly isTracked: boolean
+  /** This host's usual addresses. Comparing with them is cheaper than asking the routing table. */
+  readonly nextHops?: readonly Address[] | undefined
 }
 
 export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
@@ -73,10 +75,14 @@ function buildGuardTable(wanted: TunnelGuardConfig): NftTableContents {
 
 const senderChainName = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
-function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
+function filterChains({ port, isTracked, nextHops = [] }: TunnelGuardConfig): NftTableChain[] {
   // A failed comparison of the port is the cheapest way past a rule, cheaper than a `return`.
   const toPort = `th dport ${port}`
   const forUdp = (rules: readonly string[]) => rules.map((rule) => `meta l4proto udp ${rule}`)
+  const toThisHost = [
+    ...nextHops.map(({ family, text }) => `${nftKeywordByFamily[family]} daddr ${text}`),
+    'fib daddr type local',
+  ]
   const output = {
     name: 'local-out',
     base: hostChainBases.output,
@@ -86,7 +92,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
     {
       name: 'arriving',
       rules: forUdp([
-        ...(isTracked ? [] : ['fib daddr type local notrack accept']),
+        ...(isTracked ? [] : toThisHost.map((match) => `${match} notrack accept`)),
         // Drop tunnel packets that containers (`@sources`) send to cluster hosts (`@hosts`). Masquerading would give a
         // forged packet this host's address, so the receiver would trust it. `@hosts` comes first because it is faster
         // to match than `@sources`.
@@ -98,9 +104,11 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
     },
     {
       name: 'guard',
-      rules: forUdp([
+      // Another protocol may meet a sender's chain too, which only accepts.
+      rules: [
         ...families.map((v) => `${nftKeywordByFamily[v]} saddr vmap @senders${v}`),
-      ]).concat(`udp dport ${port} drop`),
+        `udp dport ${port} drop`,
+      ],
     },
     { name: 'prerouting', base: hostChainBases.prerouting, rules: [`${toPort} goto arriving`] },
     { name: 'local-in', base: hostChainBases.input, rules: [`${toPort} goto guard`] },
