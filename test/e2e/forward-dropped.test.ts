@@ -9,6 +9,7 @@ import {
   startHosts,
   statusOf,
   until,
+  waitUntilReady,
   withLab,
 } from './lab.ts'
 import { canPing, dualStackPoolFlags, type HostWithContainer, startHostPair } from './pair.ts'
@@ -96,4 +97,21 @@ test('a firewall that refuses outgoing packets is blamed, and not the seed', () 
       async () => (await statusOf(host))?.paths?.works === 1 && isHealthy(host),
       60_000,
     )
+  }))
+
+test('status names a rule that another program keeps putting into our table', () =>
+  withLab('forward-contested', async (lab) => {
+    const host = await lab.addHost()
+    await host.startAgent(['--allow-from', 'none'])
+    await waitUntilReady([host])
+    const chain = 'inet starling-forward forward'
+    for (let count = 0; count < 3; count += 1) {
+      await runShellCommand(host, `nft insert rule ${chain} iifname wt0 accept`)
+      await until(
+        'the agent has removed the rule',
+        async () => !(await runShellCommand(host, `nft list chain ${chain}`)).includes('wt0'),
+      )
+    }
+    await until('it is reported', async () => (await fetchProblems(host)).has('firewall-contested'))
+    assert.match((await host.cli('status')).stdout, /iifname\s+"wt0"\s+accept/)
   }))

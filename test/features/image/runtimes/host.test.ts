@@ -86,6 +86,14 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         await assertClosed()
       })
 
+      await t.test('can read a rule with an ipset', async () => {
+        const rule = 'INPUT -m set --match-set bans src -j DROP'
+        await runShellCommand(host.host, 'ipset create bans hash:ip')
+        await host.sh(`iptables -I ${rule}; iptables -F STARLING; docker restart starling`)
+        await waitUntilOk(host)
+        await host.sh(`iptables -S STARLING | grep -e '-j DROP'; iptables -D ${rule}`)
+      })
+
       await t.test(
         'restarts dockerd without waiting for the driver, in a full subnet',
         async () => {

@@ -33,4 +33,22 @@ test('the rules of network policy', (t) =>
       await until('the rules are new', async () => (await handles()) !== before)
       assert.ok((await dropped()) >= count)
     })
+
+    await t.test(
+      "lose another program's accept rule, and no chain is declared for that",
+      async () => {
+        const chains = await runShellCommand(host, 'nft list table inet starling-policy')
+        const [, chain] = /chain (\S+) \{\s+type filter hook forward/.exec(chains) ?? []
+        const events = await runShellCommand(
+          host,
+          `nft monitor > ${host.directory}/events & trap "kill $!" EXIT
+        until grep -q probe ${host.directory}/events; do nft 'add table probe; delete table probe'; done
+        nft insert rule inet starling-policy ${chain} iifname starling0 accept comment mesh
+        until sed 1,/mesh/d ${host.directory}/events | grep -q 'add rule'; do sleep .1; done
+        cat ${host.directory}/events`,
+        )
+        assert.doesNotMatch(events, /add chain/)
+        await assertOpenPorts(blog, db, 'none')
+      },
+    )
   }))
