@@ -16,7 +16,7 @@ import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
 import { describeDropPolicy } from '../core/codes/host.ts'
-import { clusterAddressesOf } from '../core/host/forward-rules.ts'
+import { clusterAddressesOf, opensForwarding } from '../core/host/forward-rules.ts'
 import {
   contains,
   containsAddress,
@@ -107,7 +107,7 @@ async function reconstructForwardRules(config: Config): Promise<DesiredForwardRu
     record?.nextHops.some((each) => containsAddress(network, each))
   const wireguard = wireguardDeviceNameFor(protocol)
   return {
-    opens: record !== undefined && firewall?.opensForwarding === true && bridge !== '',
+    opens: record !== undefined && opensForwarding(config, record.extras),
     allowFrom: record && firewall?.allowFrom,
     bridge,
     relay: encryption?.isRelay ? wireguard : undefined,

@@ -8,7 +8,6 @@ import { containsAddress } from '../core/ip/prefix.ts'
 import {
   type ForwardTableState,
   forwardTable,
-  limitsStrangers,
   type RefusalSet,
 } from '../core/kernel/tables/forward.ts'
 import { families } from '../core/kernel/tables/table.ts'
@@ -21,7 +20,7 @@ export async function readStrangers(
   { protocol, firewall }: Config,
   state: ForwardTableState | undefined,
 ): Promise<StrangersInfo | undefined> {
-  if (!state || !limitsStrangers(state)) return undefined
+  if (!state || !(firewall?.allowFrom ?? state.firewalld)) return undefined
   const table = firewallTableName(protocol) + forwardTable.suffix
   const socket = openNetfilterSocket()
   const read = async (name: RefusalSet): Promise<string[]> => {

@@ -26,6 +26,10 @@ test('the command admits the latest stranger, and keeps the listed machines', ()
   )
 })
 
+test("without allowFrom, the command is firewalld's", () => {
+  assert.match(rowsOf({ allowFrom: [], refused: ['10.0.1.50'] }), /firewall-cmd .*=10.0.1.50$/)
+})
+
 test('a machine that wants a router is named, with the sysctl of its family', () => {
   assert.match(rowsOf({ unrouted: ['10.8.0.2'] }), /10.8.0.2 .* net.ipv4.ip_forward=1/)
   assert.match(rowsOf({ unrouted: ['fd00::7'] }), /net.ipv6.conf.all.forwarding=1/)

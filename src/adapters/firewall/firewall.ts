@@ -257,7 +257,8 @@ export function createFirewall({
       isStopped = true
       schedulePrespawn()
       managedTables.stop()
-      if (!isDryRun) await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
+      if (!isDryRun && !isGuess)
+        await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
       await stopListening()
     },
   }

@@ -31,17 +31,14 @@ export function createForwardRulesResource(
   deps: ForwardRulesDeps,
 ): KernelResource<DesiredForwardRules | undefined> {
   const { router, recheck, own, forwarding, subnets, activeSubnets, extraPrefixes } = deps
-  const { bridge, firewall } = context.config
+  const { firewall } = context.config
   const throttledCache = createThrottledCache<DesiredForwardRules>(context, recheck)
   const resource = firewallResource(context, 'opening', () => {
     const isPurged = router.mode === 'purged'
     // A purge must not open the remaining containers to strangers.
     const allowFrom = isPurged && !deps.mayHaveContainers() ? undefined : firewall?.allowFrom
     const announced = isPurged && !allowFrom ? [] : outermostPrefixes(extraPrefixes())
-    const opens =
-      firewall?.opensForwarding === true &&
-      !isPurged &&
-      (bridge !== '' || allowFrom !== undefined || announced.length > 0)
+    const opens = !isPurged && opensForwarding(context.config, announced)
     const forwards = forwarding.links !== undefined || subnets().length + announced.length > 0
     const policy = forwards
       ? { switchedOn: forwarding.switchedOn, hasTraffic: !isPurged }
@@ -91,6 +88,17 @@ export function createForwardRulesResource(
     },
   }
 }
+
+/** Without a bridge, only listed machines and announced prefixes have packets to let through. */
+export const opensForwarding = (
+  {
+    firewall,
+    bridge,
+  }: { readonly firewall?: AgentContext['config']['firewall']; readonly bridge: string },
+  announced: readonly Prefix[],
+): boolean =>
+  firewall?.opensForwarding === true &&
+  (bridge !== '' || firewall.allowFrom !== undefined || announced.length > 0)
 
 type ClusterAddresses = Pick<DesiredForwardRules, 'remoteSubnets' | 'cluster'>
 

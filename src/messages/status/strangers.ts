@@ -20,8 +20,13 @@ export function strangersStatusRows(
       ...allowFrom.filter((each) => each !== 'none'),
       `${latest}/${familyOf(latest) === 4 ? 32 : 128}`,
     ]
+    // Without `allowFrom`, firewalld's zones decide, and a list would shut out those that they admit.
+    const command =
+      allowFrom.length > 0
+        ? `starling set allowFrom=${listed.join()}`
+        : `firewall-cmd --zone=trusted --add-source=${latest}`
     rows.push(
-      `kept ${refused.join(', ')} from containers in the last hour -> to admit ${latest}, run on each host: starling set allowFrom=${listed.join()}`,
+      `kept ${refused.join(', ')} from containers in the last hour -> to admit ${latest}, run on each host: ${command}`,
     )
   }
   if (unroutedSender) {

@@ -296,6 +296,16 @@ if (await rerunOffline(import.meta.url))
     for (const [kind, script] of Object.entries({
       'in iptables': `iptables-nft -P FORWARD DROP; iptables-nft -P OUTPUT DROP
         iptables-nft -A OUTPUT -o wg0 -j ACCEPT; iptables-nft -A OUTPUT -p udp --dport 1194 -j ACCEPT`,
+      "that exempts the VPN's group, and has a comment": `iptables-nft -P FORWARD DROP
+        iptables-nft -A OUTPUT ! -o wg0 -m owner ! --gid-owner 990 -m comment --comment 'not the socket' -j REJECT`,
+      "for the host's address": `ip address add 10.0.1.9 dev eth0; iptables-nft -P FORWARD DROP
+        iptables-nft -A OUTPUT -s 10.0.1.9 -o eth0 -j REJECT`,
+      "for the host's address and ordinary users": `ip address replace 10.0.1.9 dev eth0
+        nft 'table inet vpn { chain f { type filter hook forward priority 0; policy drop; }
+        chain o { type filter hook output priority 0; meta skuid != 990 ip saddr 10.0.1.0/24 oifname eth0 drop; }; }'`,
+      'with a map of verdicts': `nft 'table inet vpn { map egress { type ifname : verdict; elements = { eth0 : drop }; }
+        chain f { type filter hook forward priority 0; policy drop; }
+        chain o { type filter hook output priority 0; oifname vmap @egress; }; }'`,
       "that exempts the VPN's user": `nft 'table inet vpn { chain f { type filter hook forward priority 0; policy drop; }
         chain o { type filter hook output priority 0; policy drop; meta skuid 990 accept; oifname wg0 accept; }; }'`,
     }))

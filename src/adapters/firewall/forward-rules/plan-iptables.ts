@@ -40,7 +40,7 @@ export interface IptablesPlanInputs {
   readonly name: string
   readonly state: ForwardTableState
   readonly variant: IptablesSnapshot
-  readonly snapshot: Pick<FirewallSnapshot, 'forwarding' | 'chains'>
+  readonly snapshot: Pick<FirewallSnapshot, 'forwarding' | 'chains' | 'addresses'>
 }
 
 export function planFilterTable(inputs: IptablesPlanInputs): OwnChains {

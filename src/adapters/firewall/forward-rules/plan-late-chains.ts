@@ -4,7 +4,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { type Prefix, prefix } from '../../../core/ip/prefix.ts'
+import { contains, type Prefix, prefix } from '../../../core/ip/prefix.ts'
 import type { ForwardTableState } from '../../../core/kernel/tables/forward.ts'
 import { isInterfaceNameUsableInRules } from '../../../core/kernel/tables/table.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
@@ -20,12 +20,11 @@ import { containerMatchesOf } from './accepted-packets.ts'
 import { copyChains } from './own-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
 
-interface LateChainInputs {
+interface LateChainInputs extends Pick<FirewallSnapshot, 'chains' | 'addresses'> {
   readonly state: ForwardTableState
   readonly families: readonly Family[]
   /** The forward chains of one table, as they would be without starling. */
   readonly bases: readonly BaseChain[]
-  readonly chains: FirewallSnapshot['chains']
   readonly names: Readonly<Record<'late' | 'host', string>>
   /** The packets that are accepted besides the containers' own. */
   readonly accepted: readonly PacketMatch[]
@@ -33,10 +32,6 @@ interface LateChainInputs {
   /** Returns the rules of one of the table's chains, or undefined if it has no such chain. */
   rulesOf(chain: string): readonly string[] | undefined
 }
-
-/** Rules that concern only some of the host's processes, or that belong to Kubernetes. A copy leaves them out. */
-const rulesOfSomeProcesses =
-  /-m (owner|cgroup) |\b(sk[ug]id|cgroup|socket|queue|NFQUEUE)\b| (KUBE|cali)-/
 
 const defaultBridges = ['docker0', 'podman0']
 
@@ -73,8 +68,7 @@ export function planLateChains(inputs: LateChainInputs): Map<string, readonly st
     ...format(copied ? exits : [], names.host),
     ...format(copied?.policy === 'drop' ? [] : exits),
   ]
-  const forAll = (chain: string) =>
-    rulesOf(chain)?.filter((rule) => !rulesOfSomeProcesses.test(rule))
+  const forAll = (chain: string) => rulesOf(chain)?.flatMap((rule) => adapt(rule, inputs.addresses))
   const copies = copied && copyChains(names.host, forAll(copied.origin.chain) ?? ['drop'], forAll)
   return new Map([[names.late, late], ...(copies ?? [])])
 }
@@ -97,7 +91,23 @@ function findDrops(chain: BaseChain, family: Family, oif: string, iif = ''): str
   const flow = { family, from: anywhere, to: anywhere, iif, oif, isReply: false }
   return (['tcp', 'udp'] as const)
     .flatMap((protocol) => findPossibleDrops(chain, { ...flow, protocol }))
-    .filter((rule) => !rulesOfSomeProcesses.test(rule))
+    .filter((rule) => adapt(rule).length > 0)
+}
+
+/**
+ * Turns an output rule into one for containers. They count as an ordinary process, and get one of the host's `addresses`
+ * by masquerading. A rule for some processes, or of Kubernetes, is left out.
+ */
+function adapt(rule: string, addresses: readonly Prefix[] = []): string[] {
+  const exemption = /-m (owner|cgroup)( ! --\S+ \S+)+ |(meta )?(sk[ug]id|cgroup) != (\{.*?\}|\S+) /g
+  const general = rule.replace(exemption, '')
+  const words = general.replace(/(--comment )?".*?"|--comment \S+/g, '')
+  if (/-m (owner|cgroup) |\b(sk[ug]id|cgroup|socket|queue|NFQUEUE)\b| (KUBE|cali)-/.test(words))
+    return []
+  const [match = '', ip, text] = /(?:(?<!! )-s|(ip6?) saddr) ([\da-f.:/]+) /.exec(general) ?? []
+  const source = /\b(drop|reject)\b/i.test(words) && parseRuleAddress(text)
+  if (!source || !addresses.some((each) => contains(source, each))) return [general]
+  return [general.replace(match, ip ? `${ip} saddr ${prefix(source.family, 0n, 0).text} ` : '')]
 }
 
 const isInSameTable = (a: BaseChain, b: BaseChain | undefined): boolean =>

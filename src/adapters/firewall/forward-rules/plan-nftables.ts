@@ -32,7 +32,7 @@ export interface NftPlanInputs {
   /** The family and name, such as `inet filter`. */
   readonly tableName: string
   readonly table: NftTable
-  readonly snapshot: Pick<FirewallSnapshot, 'chains' | 'nftRuleTexts'>
+  readonly snapshot: Pick<FirewallSnapshot, 'chains' | 'addresses' | 'nftRuleTexts'>
 }
 
 /** How many prefixes of each list are tried against a chain. */
@@ -80,7 +80,7 @@ export function planNftTable(inputs: NftPlanInputs): OwnChains {
   const rulesOf = (chain: string) =>
     snapshot.nftRuleTexts
       .get(`${tableName} ${chain}`)
-      ?.filter((rule) => /\b(accept|drop|reject|return|jump|goto)\b/.test(rule))
+      ?.filter((rule) => /\b(accept|drop|reject|return|jump|goto|vmap)\b/.test(rule))
   const ofLate = { ...snapshot, state, names, format, rulesOf, families, bases }
   return withUsedChains(jumps, [
     [early, [...format(accepted.early), ...strangers]],

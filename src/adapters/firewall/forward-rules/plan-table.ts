@@ -13,7 +13,7 @@ import {
   hasDockerChains,
   isNamedByDocker,
 } from '../docker/bridges.ts'
-import { isOnForwardingPath } from '../evaluate-chains.ts'
+import { type BaseChain, isOnForwardingPath } from '../evaluate-chains.ts'
 import { findFirewalldLimits } from './firewalld-limits.ts'
 import { withoutAgents } from './own-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
@@ -73,24 +73,22 @@ function findDockerBridges({ iptables, nftTables }: FirewallSnapshot): DockerBri
   return bridgesByTable.length > 0 ? bridgesByTable.flat() : undefined
 }
 
-function chooseMarkCarrier({ chains }: FirewallSnapshot): MarkCarrier | undefined {
-  const bases = [...chains[4], ...chains[6]].map(withoutAgents)
-  const isByteTaken = bases
-    .filter(isOnForwardingPath)
-    .some(({ hook, origin, rules, tableChains }) => {
-      const seesOurMarks =
-        hook === 'forward' && !(origin.type === 'iptables' && origin.table === 'mangle')
+function chooseMarkCarrier(snapshot: FirewallSnapshot): MarkCarrier | undefined {
+  const bases = Object.values(snapshot.chains).flat().map(withoutAgents)
+  const markUsesAt = (isWanted: (base: BaseChain) => boolean) =>
+    bases.filter(isWanted).flatMap(({ rules, tableChains }) => {
       const reached = new Set(rules)
-      for (const { markUse, action } of reached) {
-        if (markUse === 'sets-byte' || (markUse && seesOurMarks)) return true
+      for (const { action } of reached)
         if ('chain' in action)
           for (const rule of tableChains.get(action.chain)?.rules ?? []) reached.add(rule)
-      }
-      return false
+      return [...reached].flatMap(({ markUse }) => markUse ?? [])
     })
-  if (isByteTaken) return undefined
-  const rules = bases
-    .flatMap(({ tableChains }) => [...tableChains.values()])
-    .flatMap(({ rules }) => rules)
-  return rules.some(({ usesConnectionMark }) => usesConnectionMark) ? 'packet' : 'connection'
+  const seesOurMarks = ({ hook, origin }: BaseChain) =>
+    hook === 'forward' && !(origin.type === 'iptables' && origin.table === 'mangle')
+  if (markUsesAt(isOnForwardingPath).includes('sets-byte') || markUsesAt(seesOurMarks).length > 0)
+    return undefined
+  const chains = bases.flatMap(({ tableChains }) => [...tableChains.values()])
+  const isTaken = chains.some(({ rules }) => rules.some((rule) => rule.usesConnectionMark))
+  // Beside marked connections, a packet without a connection keeps its own mark after the forward hook.
+  return isTaken || markUsesAt(({ hook }) => hook === 'postrouting')[0] ? 'packet' : 'connection'
 }

@@ -1,11 +1,13 @@
 /** Reads all that the plan for the forward rules depends on. */
 
+import { networkInterfaces } from 'node:os'
 import type { Family } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
 import { readFileOrEmpty } from '../config-files.ts'
 import { hasDockerChains } from '../docker/bridges.ts'
-import type { BaseChain } from '../evaluate-chains.ts'
+import { type BaseChain, parseRuleAddress } from '../evaluate-chains.ts'
 import {
   type ForwardingChangeByAgent,
   isForwardingOff,
@@ -52,6 +54,8 @@ export interface FirewallSnapshot {
   readonly nftChains: readonly ListedChain[]
   /** The agent's change to IP forwarding since the boot. Forwarding that is still off counts as `switched-on`. */
   readonly forwarding: Readonly<Record<Family, ForwardingChangeByAgent>>
+  /** The host's own addresses on its uplinks. */
+  readonly addresses: readonly Prefix[]
   readonly defaultRouteLinks: readonly string[]
   /** The families in which the operator has made the host a router. Read only for `allowFrom` and the policy. */
   readonly routerFamilies: readonly Family[]
@@ -167,6 +171,9 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     hasNft: listed !== undefined,
     nftChains: listed ?? [],
     forwarding: { 4: readForwardingChange(4), 6: readForwardingChange(6) },
+    addresses: Object.entries(networkInterfaces())
+      .flatMap(([link, all = []]) => (desired?.uplinks.includes(link) ? all : []))
+      .flatMap(({ address }) => parseRuleAddress(address) ?? []),
     defaultRouteLinks: readFileOrEmpty('/proc/net/route').match(/^\S+(?=\t00000000\t)/gm) ?? [],
     routerFamilies: families.filter(
       (v) => (desired?.allowFrom || policy) && isConfiguredAsRouter(v),

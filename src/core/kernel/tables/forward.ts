@@ -149,7 +149,7 @@ const recordAndDrop = (set: RefusalSet): string[] => [
   'counter drop',
 ]
 
-export const limitsStrangers = ({ allowFrom, firewalld }: ForwardTableState): boolean =>
+const limitsStrangers = ({ allowFrom, firewalld }: ForwardTableState): boolean =>
   allowFrom !== undefined || firewalld !== undefined
 
 /** A packet that returns from this chain has no mark. A mark must be right for both directions of its connection. */

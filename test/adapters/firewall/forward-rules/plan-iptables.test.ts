@@ -20,7 +20,7 @@ function insertionsAmong(rules: readonly string[]): string[] {
     name: 'starling',
     state: usualState,
     variant,
-    snapshot: { forwarding: { 4: 'none', 6: 'none' }, chains: { 4: [], 6: [] } },
+    snapshot: { forwarding: { 4: 'none', 6: 'none' }, addresses: [], chains: { 4: [], 6: [] } },
   })
   return iptablesScriptFor(
     variant.filter,
