@@ -51,6 +51,13 @@ const rulesets: Readonly<Record<string, Ruleset>> = {
     rules: [rule('mark', '!0', 'accept')],
     allowFrom: ['10.0.9.0/24'],
   },
+  'the host and the default network are refused only some destinations': {
+    firewall: 'nftables',
+    docker: '28',
+    refusal: 'policy',
+    rules: [rule('to', '!10.0.1.0/24', 'accept')],
+    output: { rules: [rule('to', '10.0.1.0/24', 'drop')], refuses: false },
+  },
   'firewalld runs without Docker': firewalld,
   'firewalld runs with Docker': { ...firewalld, docker: '28' },
 }

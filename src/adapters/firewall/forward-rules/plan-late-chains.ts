@@ -81,8 +81,11 @@ function refusesDefaultNetwork(
 ): boolean {
   const iif = defaultBridges.find((link) => runtimeBridges.includes(link)) ?? ''
   return links.some((oif) => {
-    const { by } = evaluateIgnoringUnknownRules(base, { ...sampleFlowOfStranger(family), oif })
-    return !iif || findDrops(base, family, oif, iif).includes(by)
+    const other = evaluateIgnoringUnknownRules(base, { ...sampleFlowOfStranger(family), oif })
+    // If an exception admits the sample, any drop that names no address or port may be that refusal.
+    const isRefusal = (rule: string) =>
+      other.type === 'drop' ? rule === other.by : !/ (-[sd]|[sd]addr) |[sd]port|-set /.test(rule)
+    return !iif || findDrops(base, family, oif, iif).some(isRefusal)
   })
 }
 
