@@ -66,12 +66,14 @@ export class HostHistory implements AsyncDisposable {
 
   /** Whoever switches forwarding on, Docker or the agent, must set the policy. Without Docker, the host is a router. */
   async #boot(step: 'up' | 'reboot'): Promise<void> {
-    const { docker } = this.#ruleset
+    const { docker, refusal, allowFrom } = this.#ruleset
     const setsPolicy = docker !== undefined && docker !== 'nftables'
     const isAgentFirst = step === 'reboot' && this.#desired !== undefined
     await this[Symbol.asyncDispose]()
     this.#host.loadWithoutDocker(this.#ruleset)
-    sh('sysctl -qw net.ipv4.conf.lo.tag=0')
+    // The kernel does not say who has set a policy. In an older cluster, the agent has noted that at the last boot.
+    const knowsPolicy = step === 'up' && setsPolicy && refusal === 'policy' && !allowFrom
+    sh(`sysctl -qw net.ipv4.conf.lo.tag=${knowsPolicy ? 8333 : 0}`)
     const policy = { switchedOn: isAgentFirst && setsPolicy ? families : [], hasTraffic: true }
     this.#desired &&= { ...this.#desired, policy }
     if (isAgentFirst) {
