@@ -68,7 +68,8 @@ export class ForwardRuleInstaller {
     const failures: unknown[] = []
     const plan = (each: ForwardTableState) =>
       planChanges({ name, snapshot, state: each, written: this.#written, isGuess })
-    let changes = plan(state)
+    // A guess writes no table, so its pass chain cannot rely on marks.
+    let changes = plan(isGuess ? { ...state, markCarrier: undefined } : state)
     const closes = Boolean(state.allowFrom ?? state.docker ?? state.firewalld)
     const needsTable =
       !isGuess &&
