@@ -89,7 +89,7 @@ describe('the tarball', () => {
     assert.equal(await sh('find /opt /etc ! -user root -o -name key'), '')
     await sh(`mv ${unpacked} elsewhere; systemctl restart starling; starling status`)
     assert.equal(await machine.unitProperty('starling', 'UnitFileState'), 'enabled')
-    assert.match(await sh(`cat /proc/${await pid()}/status`), /^CapBnd:\s*0*1001$/m)
+    assert.match(await sh(`cat /proc/${await pid()}/status`), /^CapBnd:\s*0*3001$/m)
     assert.match(await sh(`cat ${sysctls}`), /^net.core.rmem_max = /m)
     const dropIn = await sh('cat /etc/systemd/system/docker.service.d/*')
     await sh(/(?<=^ExecStartPre=-).*/m.exec(dropIn)?.[0] ?? assert.fail(dropIn))

@@ -95,7 +95,7 @@ test('hosts with only Docker and the image', (t) =>
       }
     })
 
-    await t.test('give the agent one capability, and show no secret', () =>
+    await t.test('give the agent two capabilities, and show no secret', () =>
       onBoth(async (host) => {
         const key = await host.sh('docker exec starling cat /etc/starling/cluster.key')
         const everything = await host.sh(
@@ -103,7 +103,7 @@ test('hosts with only Docker and the image', (t) =>
         )
         assert.doesNotMatch(everything, new RegExp(`${key}|starling-invitation`))
         const status = await host.sh('docker exec starling cat /proc/1/status')
-        assert.match(status, /^CapBnd:\s+0+1000$/m)
+        assert.match(status, /^CapBnd:\s+0+3000$/m)
         assert.ok(!(await host.succeeds('docker exec starling sh -c ": > /file"')))
         assert.equal(await host.sh('cat /proc/sys/net/ipv4/conf/starling0/accept_redirects'), '0')
       }).then(() => undefined),
