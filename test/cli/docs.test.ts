@@ -56,6 +56,7 @@ before(async () => {
     own,
   }
   agent = await startFakeAgent(viewWithAllFields)
+  agent.strangers = { allowFrom: ['none'], refused: ['10.0.1.50'], unrouted: ['10.8.0.2'] }
   const report = {
     ...buildOwnHealthReport(view, messageCatalogue.describe, () => []),
     node: view.self,

@@ -21,7 +21,7 @@ import type { HostInspector } from '../../src/ports/host-inspector.ts'
 import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedLogNote } from '../../src/ports/telemetry.ts'
-import type { SettingInfo } from '../../src/wire/proto/starling.ts'
+import type { SettingInfo, StrangersInfo } from '../../src/wire/proto/starling.ts'
 import { messageCatalogue } from '../all-features.ts'
 
 export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as NodeId
@@ -50,6 +50,7 @@ export const realClock: Clock = {
 
 /** A handle that records the fake agent's commands and lets a test change its responses. */
 export interface FakeAgent {
+  strangers?: StrangersInfo
   readonly socket: string
   readonly commands: AgentCommand[]
   view: AgentView
@@ -113,6 +114,7 @@ export async function startFakeAgent(
     peerRpc: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     checkKeyFile: () => agent.checkKeyFile(),
+    readStrangers: async () => agent.strangers,
     inspector: fakeHostInspector,
     listMissingPrivileges: stubFindMissingPrivileges,
     settings,
