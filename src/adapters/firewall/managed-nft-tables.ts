@@ -31,7 +31,7 @@ interface Entry {
   repairs: readonly { endedAt: number; tookMs: number; foreignRule: string | undefined }[]
 }
 
-/** So many repairs in a row show that another program, such as a second agent, keeps undoing them. */
+/** After this many repairs in a row, we assume that another program, such as a second agent, keeps undoing them. */
 const repairsInContest = 3
 const contestPeriodMs = 300_000
 

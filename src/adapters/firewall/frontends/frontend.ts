@@ -23,7 +23,7 @@ export type FirewallStep =
   /** A shell line that only the operator runs. */
   | { readonly type: 'manual'; readonly line: string; readonly remark?: string }
 
-/** The packets that one new rule accepts. A port without a protocol is opened for TCP and UDP. */
+/** Describes the packets that a new firewall rule must accept. A port without a protocol means both TCP and UDP. */
 export type Opening = Partial<Record<'iif' | 'oif' | 'from' | 'to' | 'protocol', string>> & {
   readonly port?: number
   readonly isEstablished?: true
