@@ -93,10 +93,9 @@ export class ForwardRuleInstaller {
       changes = plan({ ...state, markCarrier: undefined })
     }
     if (!areChainsFirst) outcomes.push(...(await this.#apply(changes, failures)))
-    if (
-      this.#isOutdated(state) ||
-      (failures.length === 0 && changes.some((each) => each.needsSecondRound))
-    )
+    // The next round does without the missing module, so only its failures count.
+    if (this.#isOutdated(state)) return this.reconcile(desired)
+    if (failures.length === 0 && changes.some((each) => each.needsSecondRound))
       outcomes.push(await this.reconcile(desired))
     if (!isGuess && !needsTable && failures.length === 0) await writeTable(undefined)
     if (policy) this.#mayHavePassChain = changes.some((each) => each.policy?.pass?.jumps.length)
