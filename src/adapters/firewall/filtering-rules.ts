@@ -47,18 +47,13 @@ export function findFilteringRules(
       ),
     )
     const { to } = sampleFlowOfStranger(family)
-    const outbound = {
-      family,
-      from: subnet,
-      to,
-      iif: bridge,
-      oif: uplink?.name ?? '',
-      isReply: false,
-    }
+    const oif = uplink?.name ?? ''
+    const outbound = { family, from: subnet, to, iif: bridge, oif, isReply: false }
     const { verdict, by } = evaluateChains(chains, outbound)
     return [
       ...chains.flatMap((chain) => flows.flatMap((flow) => findPossibleDrops(chain, flow))),
-      ...(verdict === 'drop' ? [by] : []),
+      // The copy of a kill switch may have rules that we cannot evaluate.
+      ...(verdict === 'drop' || (verdict === 'unknown' && /-late-host/i.test(by)) ? [by] : []),
     ]
   })
   return [...new Set(rules)].filter((rule) => !rulesOfPrograms.test(rule)).slice(0, rulesListedMax)

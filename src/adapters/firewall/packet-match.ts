@@ -17,6 +17,7 @@ export interface PacketMatch {
   readonly to?: readonly Prefix[]
   readonly iif?: string | undefined
   readonly oif?: string | undefined
+  readonly port?: Readonly<Record<'protocol' | 'number', string>>
   readonly mark?: readonly [ForwardMark, MarkCarrier]
   readonly state?: 'RELATED' | 'ESTABLISHED' | 'DNAT'
   readonly isReply?: true
@@ -41,7 +42,7 @@ export const nftFormatter =
     )
 
 function formatIptablesRules(match: PacketMatch, family: Family, target: string): string[] {
-  const { from, to, iif, oif, mark, state, isReply, notOriginallyTo = [] } = match
+  const { from, to, iif, oif, port, mark, state, isReply, notOriginallyTo = [] } = match
   const options = (name: string, prefixes: readonly Prefix[] | undefined) =>
     prefixes
       ? prefixesForIptables(prefixes, family).map(({ length, text }) =>
@@ -51,6 +52,7 @@ function formatIptablesRules(match: PacketMatch, family: Family, target: string)
   const rest = [
     iif && `-i ${iif}`,
     oif && `-o ${oif}`,
+    port && `-p ${port.protocol} -m ${port.protocol} --dport ${port.number}`,
     mark && iptablesMatchForMark(...mark),
     state && `-m conntrack --ctstate ${state}`,
     isReply && '-m conntrack --ctdir REPLY',
@@ -75,7 +77,7 @@ function formatNftRules(
   families: readonly Family[],
   verdict: string,
 ): string[] {
-  const { from, to, iif, oif, mark, state, isReply, notOriginallyTo } = match
+  const { from, to, iif, oif, port, mark, state, isReply, notOriginallyTo } = match
   const rules = families.flatMap((v) => {
     const ip = nftKeywordByFamily[v]
     const [sources, destinations, originals] = [from, to, notOriginallyTo].map((prefixes) =>
@@ -87,6 +89,7 @@ function formatNftRules(
       oif && `oifname "${oif}"`,
       sources && `${ip} saddr { ${sources} }`,
       destinations && `${ip} daddr { ${destinations} }`,
+      port && `${port.protocol} dport ${port.number}`,
       mark && nftMatchForMark(...mark),
       state && `ct ${state === 'DNAT' ? 'status' : 'state'} ${state.toLowerCase()}`,
       isReply && 'ct direction reply',

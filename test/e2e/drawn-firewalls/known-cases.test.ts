@@ -328,8 +328,26 @@ if (await rerunOffline(import.meta.url))
           await start(open, '', { allowFrom: [] })
           assert.deepEqual(await arrivals(), [true, true])
           sh(script)
-          await runAgent({ ...usualRules, allowFrom: [] })
+          const { namedRules } = await runAgent({ ...usualRules, allowFrom: [] })
           assert.deepEqual(await arrivals(), [false, true])
+          assert.match(namedRules.join(), /policy drop|REJECT|late-host/)
+        },
+      )
+
+    const refusals = 'tcp dport { 25, 443 } drop; ip daddr 198.51.100.1 drop'
+    for (const [language, forward] of Object.entries({
+      iptables: 'iptables-nft -P FORWARD DROP',
+      nftables: `nft 'table inet filter { chain f { type filter hook forward priority 0; policy drop; }; }'`,
+    }))
+      await t.test(
+        `beside ${language}, another table closes only the ports that it names`,
+        async () => {
+          const output = `nft 'table inet egress { chain o { type filter hook output priority 0; ${refusals}; }; }'`
+          await start(open, `${forward}; ${output}`, { allowFrom: [] })
+          assert.deepEqual(await answered(['container'], 'internet', 80), ['container'])
+          assert.deepEqual(await answered(['container'], 'internet', 443), [])
+          const mentions = sh('nft list ruleset').match(/198\.51\.100\.1/g)
+          assert.equal(mentions?.length, 2, 'our chain has one copy, not one for each interface')
         },
       )
 

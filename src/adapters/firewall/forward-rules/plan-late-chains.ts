@@ -51,20 +51,24 @@ export function planLateChains(inputs: LateChainInputs): Map<string, readonly st
     )
   if (refusing.length === 0) return new Map([[names.late, format([...accepted, outbound])]])
   const copied = refusing.find(({ chain }) => isInSameTable(chain, bases[0]))?.chain
-  // No rule can jump into another table. A rule there closes the destination that it names, or else the whole interface.
-  const destinationsOn = (link: string) =>
-    refusing
-      .filter(({ chain }) => chain !== copied)
-      .flatMap(({ chain, family }) => findDrops(chain, family, link).map(destinationOf))
-  const isOpen = (link: string) => !destinationsOn(link).includes(undefined)
+  // No rule can jump into another table. A rule there closes the destination or ports that it names, or else the interface.
+  const others = refusing.filter(({ chain }) => chain !== copied)
+  const refusedOn = (link: string) =>
+    others.flatMap(({ chain, family }) =>
+      findDrops(chain, family, link).flatMap((rule) => matchesNamedIn(rule, family)),
+    )
+  const isOpen = (link: string) => !refusedOn(link).includes(undefined)
+  const everywhere = isOpen('') ? refusedOn('') : []
   const refusals = ['', ...links].flatMap((oif): PacketMatch[] => {
-    const to = destinationsOn(oif).filter((each) => each !== undefined)
-    return isOpen(oif) ? [{ ...outbound, oif, to }] : oif ? [{ ...outbound, oif }] : []
+    if (!isOpen(oif)) return oif ? [{ ...outbound, oif }] : []
+    return refusedOn(oif)
+      .filter((match) => !oif || !everywhere.some((each) => isDeepEqual(each, match)))
+      .map((match) => ({ ...outbound, oif, ...match }))
   })
   const exits = (isOpen('') ? [''] : links.filter(isOpen)).map((oif) => ({ ...outbound, oif }))
   const late = [
     ...format([...accepted, { ...outbound, isReply: true }]),
-    ...format(refusals, 'return'),
+    ...new Set(format(refusals, 'return')),
     ...format(copied ? exits : [], names.host),
     ...format(copied?.policy === 'drop' ? [] : exits),
   ]
@@ -116,5 +120,15 @@ function adapt(rule: string, addresses: readonly Prefix[] = []): string[] {
 const isInSameTable = (a: BaseChain, b: BaseChain | undefined): boolean =>
   isDeepEqual({ ...a.origin, chain: '' }, { ...b?.origin, chain: '' })
 
-const destinationOf = (rule: string): Prefix | undefined =>
-  parseRuleAddress(/(?:(?<!!) -d| daddr) ([\da-f.:/]+) /.exec(rule)?.[1])
+/** Returns matches that cover all packets of a rule, or undefined if the rule names neither an address nor ports. */
+function matchesNamedIn(text: string, family: Family): PacketMatch[] | undefined {
+  const rule = text.replace(/".*"/, '')
+  const address = parseRuleAddress(/(?:(?<!!) -d| daddr) ([\da-f.:/]+) /.exec(rule)?.[1])
+  const to = [address ?? prefix(family, 0n, 0)]
+  const ports = /(?<!! --)dports? (\{[\d, ]+\}|[\d,]+) /.exec(rule)?.[1]?.match(/\d+/g)
+  const protocols = rule.match(/\b(tcp|udp)\b/g)
+  if (!ports || !protocols) return address && [{ to }]
+  return protocols.flatMap((protocol) =>
+    ports.map((number) => ({ to, port: { protocol, number } })),
+  )
+}
