@@ -1,5 +1,6 @@
 /** Runs `starling agent`: reads the settings and starts the agent or a dry run. */
 
+import { listOwnNftTables } from '../adapters/firewall/own-tables.ts'
 import { readStoredPools } from '../adapters/store/store.ts'
 import { formatConfigProblems, loadConfig } from '../config/config.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
@@ -24,7 +25,7 @@ export async function runAgentCommand(
     ? (await loadFeatures(features, result.config)).hooks
     : []) {
     if (!prepare || !result.ok) continue
-    const outcome = await prepare(result, stop)
+    const outcome = await prepare(result, stop, listOwnNftTables(features))
     if (outcome !== undefined) return outcome
     result = load()
   }

@@ -31,7 +31,11 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
    * Runs before the final settings are loaded, and may supply some of them. If it returns an exit code or signal, the
    * agent does not start.
    */
-  prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExitCodeOrSignal | undefined>
+  prepare?(
+    loaded: LoadedConfig,
+    stop: AbortSignal,
+    ownTables: readonly NftTableDefinition[],
+  ): Promise<AgentExitCodeOrSignal | undefined>
   /** Tells the core about sources of peers other than the seeds. */
   readonly coreConfigOverrides?: Pick<CoreConfig, 'isDiscoveryEnabled' | 'hasInventory'>
   createDiscovery?(options: DiscoveryOptions): Discovery

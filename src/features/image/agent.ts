@@ -1,9 +1,9 @@
 /** Does for the agent's container what the package's files do on a host. */
 
 import { readFile } from 'node:fs/promises'
-import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { kernelSysctls } from '../../adapters/netlink/forwarding.ts'
 import type { LoadedConfig } from '../../config/source.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { repeatDoctorChecks } from '../../daemon/host-checks.ts'
 import { checkRelay } from './cli/checks.ts'
@@ -12,12 +12,16 @@ import { raiseKernelLimits } from './kernel-limits.ts'
 
 const packageSysctlFile = '/deploy/systemd/50-starling.conf'
 
-export async function prepare({ config }: LoadedConfig): Promise<undefined> {
+export async function prepare(
+  { config }: LoadedConfig,
+  _stop: AbortSignal,
+  ownTables: readonly NftTableDefinition[],
+): Promise<undefined> {
   if (!(await isIpv6ForwardingHeld())) return
   const { installForwardRules } = await import('../../cli/limit-forwarding.ts')
   // The agent repeats this step, and reports a failure.
   await installForwardRules(config, {
-    ownTables: listOwnNftTables([]),
+    ownTables,
     isGuess: true,
     expectsDocker: false,
   }).catch(() => undefined)
