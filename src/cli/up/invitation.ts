@@ -18,7 +18,8 @@ import { encodeKeyChange } from '../../wire/cluster-key.ts'
 import { offerOfInvitation } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
-import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
+import type { UpCommandPlan } from './plan.ts'
+import { unmaskedSettingValues } from './settings-conflicts.ts'
 
 const maxSeedsInInvitation = 3
 const maxAddressesPerSeed = 64

@@ -14,7 +14,8 @@ import { shellOf } from '../find-service.ts'
 import type { Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
-import { type UpCommandPlan, unmaskedSettingValues } from './plan.ts'
+import type { UpCommandPlan } from './plan.ts'
+import { unmaskedSettingValues } from './settings-conflicts.ts'
 
 /**
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
