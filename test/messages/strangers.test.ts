@@ -27,7 +27,10 @@ test('the command admits the latest stranger, and keeps the listed machines', ()
 })
 
 test("without allowFrom, the command is firewalld's", () => {
-  assert.match(rowsOf({ allowFrom: [], refused: ['10.0.1.50'] }), /firewall-cmd .*=10.0.1.50$/)
+  assert.match(
+    rowsOf({ allowFrom: [], refused: ['10.0.1.50'] }),
+    /firewall-cmd .*=10.0.1.50; firewall-cmd --permanent .*=10.0.1.50$/,
+  )
 })
 
 test('a machine that wants a router is named, with the sysctl of its family', () => {

@@ -167,11 +167,15 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
         await assertStrangersStayOut()
         const rule = `allow from ${sites[0].lan} to 10.48.0.0/12 port 80`
         await h1.sh(`ufw route ${rule}`)
-        await h2.sh(`firewall-cmd --zone=trusted --add-source=${sites[1].lan}`)
+        const status = await eventually(h2, 'starling status', /to admit/)
+        const [admit = ''] =
+          /firewall-cmd .*--permanent .*?=[\d.]+/.exec(status.replace(/\s+/g, ' ')) ?? []
+        await h2.sh(admit)
         const [at1, at2] = await Promise.all([addressOf(h1, web1), addressOf(h2, web2)])
         await until("ufw's rule counts", () => sites[0].strangerCalls(at1))
         await until("firewalld's zone counts", () => sites[1].strangerCalls(at2))
         await h1.sh(`ufw route delete ${rule}`)
+        await h2.sh(admit.replaceAll('--add-', '--remove-'))
       },
     )
 

@@ -20,11 +20,13 @@ export function strangersStatusRows(
       ...allowFrom.filter((each) => each !== 'none'),
       `${latest}/${familyOf(latest) === 4 ? 32 : 128}`,
     ]
+    // The source is added twice, because a reload would discard the operator's runtime changes.
+    const trust = `--zone=trusted --add-source=${latest}`
     // Without `allowFrom`, firewalld's zones decide, and a list would shut out those that they admit.
     const command =
       allowFrom.length > 0
         ? `starling set allowFrom=${listed.join()}`
-        : `firewall-cmd --zone=trusted --add-source=${latest}`
+        : `firewall-cmd ${trust}; firewall-cmd --permanent ${trust}`
     rows.push(
       `kept ${refused.join(', ')} from containers in the last hour -> to admit ${latest}, run on each host: ${command}`,
     )
