@@ -25,7 +25,7 @@ const firewall = [
   'adapters/firewall/*',
   'e2e/{firewall,forward-dropped,forward-policy,open-forward}',
   'e2e/drawn-firewalls/*',
-  'runtimes/{closed-containers,firewalls,forward-policy,legacy-iptables,plain-firewalls}',
+  'runtimes/{closed-*,firewalls,forward-policy,legacy-iptables,plain-firewalls}',
   '**/allow-from',
 ]
 const ownTables = [
