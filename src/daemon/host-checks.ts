@@ -18,6 +18,8 @@ import { createProblemReporter } from '../ports/problem-reporter.ts'
 import type { DaemonContext, RunningFeature } from './hooks.ts'
 
 const checkIntervalMs = 10_000
+/** Many failures last only a moment, such as that of a new bridge before the CNI plugin has set its sysctls. */
+const firstRecheckMs = 1_000
 
 export function watchHost(context: DaemonContext): RunningFeature {
   const setup = parseDoctorSettings(context.settings.map(stringifySetting))
@@ -58,10 +60,13 @@ export function repeatDoctorChecks(
 ): RunningFeature {
   const loops = Object.entries(checks).map(([subject, evaluate]) => {
     const report = createProblemReporter(reportProblem, { code: 'check-failed', subject })
+    let failuresInRow = 0
     return runRepeatedly(clock, async () => {
       const failure = [await evaluate()].flat().find(({ verdict }) => verdict === 'fail')
       report(failure && `${failure.message} -> ${failure.mend}`)
-      return checkIntervalMs
+      failuresInRow = failure ? failuresInRow + 1 : 0
+      if (!failure) return checkIntervalMs
+      return Math.min(firstRecheckMs * 2 ** (failuresInRow - 1), checkIntervalMs)
     })
   })
   // Do not wait for a check that is running, because it may hang on the disk.
