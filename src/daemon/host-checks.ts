@@ -12,6 +12,7 @@ import { checkStateSpace, checkStateWrite } from '../cli/doctor/host-checks.ts'
 import { checkModulesForContainers } from '../cli/doctor/kernel-check.ts'
 import { checkIpv6Mtu, checkRouterAdvertisements } from '../cli/doctor/network-checks.ts'
 import { stringifySetting } from '../config/config.ts'
+import { type Backoff, backoffMs } from '../core/step/backoff.ts'
 import { runRepeatedly } from '../ports/clock.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import { createProblemReporter } from '../ports/problem-reporter.ts'
@@ -19,7 +20,7 @@ import type { DaemonContext, RunningFeature } from './hooks.ts'
 
 const checkIntervalMs = 10_000
 /** Many failures last only a moment, such as that of a new bridge before the CNI plugin has set its sysctls. */
-const firstRecheckMs = 1_000
+const recheckBackoff: Backoff = { minMs: 1_000, maxMs: checkIntervalMs }
 
 export function watchHost(context: DaemonContext): RunningFeature {
   const setup = parseDoctorSettings(context.settings.map(stringifySetting))
@@ -65,8 +66,7 @@ export function repeatDoctorChecks(
       const failure = [await evaluate()].flat().find(({ verdict }) => verdict === 'fail')
       report(failure && `${failure.message} -> ${failure.mend}`)
       failuresInRow = failure ? failuresInRow + 1 : 0
-      if (!failure) return checkIntervalMs
-      return Math.min(firstRecheckMs * 2 ** (failuresInRow - 1), checkIntervalMs)
+      return failure ? backoffMs(recheckBackoff, failuresInRow) : checkIntervalMs
     })
   })
   // Do not wait for a check that is running, because it may hang on the disk.
