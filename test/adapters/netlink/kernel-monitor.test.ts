@@ -129,8 +129,10 @@ function suite(reader: string): void {
 
   test('a killed monitor is replaced, then a resync is requested, and the trouble ends', async () => {
     const pid = pidOfMonitor()
-    process.kill(pid, 'SIGKILL')
+    // The notification dies with the stopped monitor, so only the resync can find the route.
+    process.kill(pid, 'SIGSTOP')
     await ip('route add 172.20.0.0/22 via 10.0.1.80')
+    process.kill(pid, 'SIGKILL')
     await overrun()
     assert.notEqual(pidOfMonitor(), pid)
     await model.log.waitForEvent(
