@@ -144,11 +144,7 @@ export class ManagedNftTable {
       })
   }
 
-  /**
-   * Returns the nft listing of each set that has per-element counters, so that the counts survive a rewrite of the
-   * table. The result is empty until this process has written the table once. Restarting the agent therefore resets
-   * the counters.
-   */
+  /** Lists the sets whose elements have counters, so that the counts survive a rewrite. A restart resets them. */
   async #listSetsWithCounters({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#lastWritten) return new Map()
     const table = this.#names[at]

@@ -31,6 +31,9 @@ export function scriptToRewriteTableInPlace(
   const found = [...listing.matchAll(/^\t(chain|set|map) (\S+) \{$/gm)]
   const sets = found.filter(([, kind]) => kind !== 'chain')
   const chains = found.filter(([, kind]) => kind === 'chain')
+  // A packet in flight still runs the old rules, so a set that is deleted must keep its elements.
+  const wanted = new Set(contents.sets.map(({ name }) => name))
+  const flushed = sets.filter(([, kind, name = '']) => kind === 'map' || wanted.has(name))
   const commands = (verb: string, objects: typeof found, except: readonly { name: string }[]) => {
     const spared = new Set(except.map((each) => each.name))
     return objects.flatMap(([, kind, object = '']) =>
@@ -47,7 +50,7 @@ export function scriptToRewriteTableInPlace(
     .map((chain) => ({ ...chain, rules: [] }))
   return [
     `flush table ${table}\n`,
-    ...commands('flush', sets, [...same]),
+    ...commands('flush', flushed, [...same]),
     ...commands('delete', sets, contents.sets),
     ...commands('delete', chains, contents.chains),
     ...missing.map((set) => `${commandToAddSet(table, set)}\n`),

@@ -260,6 +260,15 @@ function writing(program: string): void {
     assert.match(counts, /127\.0\.0\.2 counter packets 3 /)
   })
 
+  test('leaves a set that it deletes filled, for the packets in flight', async () => {
+    const { keep, seen } = keeper(program)
+    await keep()
+    nft(`add set ${inet} former { type ipv4_addr; elements = { 127.0.0.1 }; }`)
+    assert.equal(await keep(), 'restored')
+    assert.doesNotMatch(nft('list ruleset'), /former/)
+    assert.doesNotMatch(seen.scripts.join(), /flush set .* former/)
+  })
+
   test('is repaired without writing the sets that nobody has touched', async () => {
     const { keep, seen } = keeper(program)
     await keep(contentsWith(['10.0.0.1']))
