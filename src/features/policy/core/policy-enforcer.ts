@@ -39,6 +39,7 @@ import {
 import { ContainerProblemReporter } from './placement/container-problem-reporter.ts'
 import { buildPolicyTable } from './rules/connection-rules.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './rules/gateways.ts'
+import { postponeIsolation } from './rules/postponed-isolation.ts'
 import type { LocalContainer } from './rules/rule-inputs.ts'
 import { type DesiredPolicyTable, policyTable } from './table.ts'
 
@@ -154,6 +155,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   #conntrackModuleError: string | undefined
   /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
   #evaluatedLeases: readonly ContainerLeases[] | undefined
+  /** True once this process has tried to write the table, after which `tablesAtStart` is out of date. */
+  #hasWritten = false
   #cachedTable:
     | { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] }
     | undefined
@@ -346,6 +349,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       coversOtherNetworks && reservedPrefixes,
       hostAddresses.map(({ text }) => text).join(),
       trustedPorts.join(),
+      this.#hasWritten,
     ]
     if (this.#cachedTable?.inputs.every((each, at) => each === inputs[at]))
       return this.#cachedTable.value
@@ -363,9 +367,12 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       remoteSubnets: coversOtherNetworks ? this.#remoteSubnets() : [],
       serviceRanges: coversOtherNetworks ? reservedPrefixes : [],
     })
-    const value = { revision: (this.#cachedTable?.value.revision ?? 0) + 1, contents }
+    const inKernel = this.#hasWritten ? undefined : this.#base.tablesAtStart?.get(policyTable.name)
+    const firstStep = inKernel && postponeIsolation(contents, inKernel)
+    const revision = (this.#cachedTable?.value.revision ?? 0) + 1
+    const value = { revision, contents: firstStep ?? contents }
     this.#cachedTable = { value, inputs }
-    this.#containersByTable.set(value, containers)
+    if (!firstStep) this.#containersByTable.set(value, containers)
     return value
   }
 
@@ -382,6 +389,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     { error, isProgramMissing }: ResourceReconcileResult,
   ): void {
     const before = this.containersInKernel
+    this.#hasWritten = true
+    if (state && !this.#containersByTable.has(state)) this.#context.wake('host')
     if (!state || error === undefined) this.#writeFailure = undefined
     else
       this.#writeFailure = isProgramMissing
