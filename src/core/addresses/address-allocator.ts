@@ -13,6 +13,8 @@ import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-write-queue.
 export class AddressAllocator {
   /** The subnets to allocate addresses from: those on which this node has a confirmed claim. */
   activeSubnets: readonly Prefix[] = []
+  /** True for a released lease whose container may start again. */
+  mayReturn: (lease: Lease) => boolean = () => false
   readonly #context: AgentContext
   readonly #leaseIndex: LeaseIndex
   readonly #writes: LeaseWriteQueue
@@ -175,14 +177,12 @@ export class AddressAllocator {
     )
   }
 
-  #allocateInFamily(
-    family: Family,
-    { name, within }: LeaseRequest,
-  ): AllocatedAddress | CommandRefusal {
+  #allocateInFamily(family: Family, request: LeaseRequest): AllocatedAddress | CommandRefusal {
+    const { within } = request
     const free = this.#freeByFamily.get(family)
     if (!free) return noSubnetRefusal(family)
     const isHeld = (text: string) => this.#leaseIndex.occupyingLease(text) !== undefined
-    const last = this.#leaseIndex.lastAddressOf(name, family)
+    const last = this.#leaseIndex.lastAddressOf(request, family)
     const isFree =
       last &&
       containsAddress(within ?? free.subnet, last) &&
@@ -191,7 +191,9 @@ export class AddressAllocator {
       !free.isUsedOnOtherNode(last) &&
       !isHeld(last.text)
     if (isFree) return free.markAllocated(last)
-    const taken = within ? free.allocateWithin(within, isHeld) : free.allocateNext(isHeld)
+    const taken = within
+      ? free.allocateWithin(within, isHeld)
+      : free.allocateNext(isHeld, this.mayReturn)
     return taken ?? this.#refuseAsExhausted(free.subnet, within)
   }
 
@@ -237,7 +239,7 @@ export class AddressAllocator {
   }
 
   #forget(address: Address): void {
-    this.#leaseIndex.forgetName(address)
+    this.#leaseIndex.forgetHolder(address)
     // Delete the address from the lease store. If the write fails, do not retry: the agent will delete the address
     // again when it next starts.
     this.#writes.add([{ type: 'forget', address }])

@@ -8,7 +8,7 @@ import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Rng } from '../step/rng.ts'
 import type { SubnetView } from '../vocabulary/view.ts'
-import type { ReleasedAddress } from './lease.ts'
+import type { Lease, ReleasedAddress } from './lease.ts'
 import { endOfReservedRange, type ReservedRange } from './reserved-range.ts'
 
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
@@ -97,9 +97,14 @@ export class FreeAddresses {
   }
 
   /** Takes the next free address, or returns undefined if the subnet is full. */
-  allocateNext(isHeld: (text: string) => boolean): AllocatedAddress | undefined {
+  allocateNext(
+    isHeld: (text: string) => boolean,
+    mayReturn: (lease: Lease) => boolean,
+  ): AllocatedAddress | undefined {
     const unused = this.#handedBack.pop() ?? this.#nextNeverUsed(isHeld)
-    const taken = unused ? { address: unused, lastRelease: undefined } : this.#takeOldestReleased()
+    const taken = unused
+      ? { address: unused, lastRelease: undefined }
+      : (this.#takeOldestReleased(mayReturn) ?? this.#takeOldestReleased())
     if (taken) this.#usedCount += 1
     return taken
   }
@@ -195,8 +200,9 @@ export class FreeAddresses {
     return undefined
   }
 
-  #takeOldestReleased(): AllocatedAddress | undefined {
+  #takeOldestReleased(isSpared?: (lease: Lease) => boolean): AllocatedAddress | undefined {
     for (const [text, released] of this.#released) {
+      if (isSpared?.(released.lease)) continue
       this.#released.delete(text)
       return { address: released.lease.address, lastRelease: released }
     }

@@ -75,7 +75,7 @@ export class Ipam {
     const { leases, resting } = typeof stored === 'string' ? noStoredLeases : stored
     this.allocator = new AddressAllocator(context, this.#leaseIndex, this.#writes, resting)
     this.#hasStored = leases.length > 0
-    for (const { lease } of resting) this.#leaseIndex.rememberName(lease)
+    for (const { lease } of resting) this.#leaseIndex.rememberHolder(lease)
     for (const lease of leases) this.#leaseIndex.activate(lease)
   }
 
@@ -318,6 +318,11 @@ export class Ipam {
    */
   setPreviousHolderLookup(find: FindFormerHolder): void {
     this.#findFormerHolder = find
+  }
+
+  /** Names the released leases whose containers may start again. Their addresses go to others last. */
+  setReturnExpectation(mayReturn: (lease: Lease) => boolean): void {
+    this.allocator.mayReturn = mayReturn
   }
 
   view(): IpamView {

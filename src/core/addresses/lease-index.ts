@@ -28,10 +28,10 @@ export class LeaseIndex {
   readonly #byContainer = new Map<string, ContainerLeases>()
   readonly #containers = new AddressOrderedList<ContainerLeases>((leases) => leases[0].address)
   #containersSnapshot: readonly ContainerLeases[] | undefined
-  /** The address that was last granted to each container name, keyed by address family and name. */
-  readonly #lastAddressByName = new Map<string, Address>()
-  /** Maps each address to its key in `#lastAddressByName`, so that both entries can be removed together. */
-  readonly #nameKeyByAddress = new Map<string, string>()
+  /** The address that was last granted to each container, under each of its `holderKeysOf`. */
+  readonly #lastAddressByHolder = new Map<string, Address>()
+  /** Maps each address to its keys in `#lastAddressByHolder`, so that the entries can be removed together. */
+  readonly #holderKeysByAddress = new Map<string, readonly string[]>()
   /** The subnets of all current leases. May also contain subnets whose leases have all been released. */
   readonly #subnets = new Set<string>()
   readonly #listeners: ((lease: Lease) => void)[] = []
@@ -80,8 +80,10 @@ export class LeaseIndex {
     return this.#leases.get(text) ?? this.#granting.get(text) ?? this.#releasing.get(text)
   }
 
-  lastAddressOf(name: string, family: Family): Address | undefined {
-    return name === '' ? undefined : this.#lastAddressByName.get(nameKey(family, name))
+  lastAddressOf(holder: Holder, family: Family): Address | undefined {
+    return holderKeysOf(holder, family)
+      .map((key) => this.#lastAddressByHolder.get(key))
+      .find(Boolean)
   }
 
   leasesInLostSubnets(claimed: readonly Prefix[]): Lease[] {
@@ -113,7 +115,7 @@ export class LeaseIndex {
     const key = attachmentKey(lease.attachment)
     const others = this.#byAttachment.get(key) ?? []
     this.#byAttachment.set(key, [...others, lease].sort(compareLeasesByAddress))
-    this.rememberName(lease)
+    this.rememberHolder(lease)
     for (const listener of this.#listeners) listener(lease)
   }
 
@@ -126,7 +128,7 @@ export class LeaseIndex {
     this.#revision += 1
     this.#subnets.add(lease.subnet.text)
     this.#granting.set(lease.address.text, lease)
-    this.rememberName(lease)
+    this.rememberHolder(lease)
   }
 
   /** Marks a pending lease as granted. Returns false instead if the lease is already being released. */
@@ -158,19 +160,18 @@ export class LeaseIndex {
     if (!this.#granting.has(lease.address.text)) this.activate(lease)
   }
 
-  rememberName({ name, address }: Lease): void {
-    this.forgetName(address)
-    if (name === '') return
-    const key = nameKey(address.family, name)
-    this.#lastAddressByName.set(key, address)
-    this.#nameKeyByAddress.set(address.text, key)
+  rememberHolder(lease: Lease): void {
+    const { address } = lease
+    this.forgetHolder(address)
+    const keys = holderKeysOf(lease, address.family)
+    for (const key of keys) this.#lastAddressByHolder.set(key, address)
+    if (keys.length > 0) this.#holderKeysByAddress.set(address.text, keys)
   }
 
-  forgetName({ text }: Address): void {
-    const key = this.#nameKeyByAddress.get(text)
-    this.#nameKeyByAddress.delete(text)
-    if (key !== undefined && this.#lastAddressByName.get(key)?.text === text)
-      this.#lastAddressByName.delete(key)
+  forgetHolder({ text }: Address): void {
+    for (const key of this.#holderKeysByAddress.get(text) ?? [])
+      if (this.#lastAddressByHolder.get(key)?.text === text) this.#lastAddressByHolder.delete(key)
+    this.#holderKeysByAddress.delete(text)
   }
 
   #deactivate(lease: Lease): void {
@@ -205,4 +206,10 @@ export class LeaseIndex {
 export const compareLeasesByAddress = (a: Lease, b: Lease): number =>
   compareAddresses(a.address, b.address)
 
-const nameKey = (family: Family, name: string): string => `${family}/${name}`
+type Holder = Pick<Lease, 'name' | 'attachment'>
+
+/** A container is recognized by its name, and one of Docker also by its MAC address, which is its id. */
+const holderKeysOf = ({ name, attachment }: Holder, family: Family): string[] => [
+  ...(attachment.door === 'docker' ? [`${family} ${attachment.id}`] : []),
+  ...(name === '' ? [] : [`${family}/${name}`]),
+]

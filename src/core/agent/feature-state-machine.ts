@@ -51,6 +51,7 @@ export interface Base {
     | 'isReserved'
     | 'addLeaseDetails'
     | 'setPreviousHolderLookup'
+    | 'setReturnExpectation'
   >
   readonly kernel: KernelAccessForFeatures
   readonly lists: ReadonlyPick<

@@ -34,7 +34,7 @@ export interface InfoAboutDnsClient {
   resolvesToOtherProject(name: string): boolean
 }
 
-/** The TTL is short, because a container gets a new address when it restarts. */
+/** The TTL is short, because a container may get a new address when it restarts. */
 export const ttlSeconds = 1
 
 /** The SOA record, which tells caches how long to keep a negative response. */

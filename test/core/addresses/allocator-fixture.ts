@@ -190,8 +190,9 @@ export class AllocatorFixture {
   }
 }
 
+/** As in Docker's driver, an id may be a MAC address. */
 export const makeAttachment = (id: string): ContainerAttachment => ({
-  door: 'cni',
+  door: id.startsWith('0a:') ? 'docker' : 'cni',
   network: 'pods',
   id,
   ifname: 'eth0',

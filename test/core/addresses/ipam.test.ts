@@ -9,6 +9,28 @@ import { AllocatorFixture, formatAllocationResult } from './allocator-fixture.ts
 const small = '172.16.8.0/29'
 
 describe('ipam', () => {
+  it("gives a Docker container's MAC address its former address, whatever its name", () => {
+    const fixture = new AllocatorFixture([small])
+    const first = fixture.allocate('0a:01', { name: 'web' })
+    fixture.release('0a:01')
+    fixture.restart()
+    assert.notEqual(fixture.allocate('0a:02'), first)
+    assert.equal(fixture.allocate('0a:01', { name: 'renamed' }), first)
+  })
+
+  it('gives away the address of a container that may return only when no other is left', () => {
+    const fixture = new AllocatorFixture([small])
+    fixture.ipam.setReturnExpectation(({ attachment }) => attachment.id === '0a:01')
+    const stopped = fixture.allocate('0a:01')
+    fixture.release('0a:01')
+    for (let index = 0; index < 12; index += 1) {
+      assert.notEqual(fixture.allocate(`job${index}`), stopped)
+      fixture.release(`job${index}`)
+    }
+    const all = ['a', 'b', 'c', 'd', 'e'].map((id) => fixture.allocate(id))
+    assert.equal(all.at(-1), stopped)
+  })
+
   it('grants every address of a /22 except the network, the gateway and the broadcast address', () => {
     const fixture = new AllocatorFixture(['172.16.8.0/22'], { rng: () => 0.7 })
     const granted = new Set<string>()
