@@ -7,7 +7,11 @@ import { formatCountedNoun } from '../core/text/format-list.ts'
 import { encryptionStatusRows } from '../messages/status/encryption.ts'
 import { formatDuration } from '../messages/status/format.ts'
 import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
-import { type NestedProblem, nestProblemsUnderCauses } from '../messages/status/problems.ts'
+import {
+  isFault,
+  type NestedProblem,
+  nestProblemsUnderCauses,
+} from '../messages/status/problems.ts'
 import { formatRouteTarget } from '../messages/status/route.ts'
 import { strangersStatusRows } from '../messages/status/strangers.ts'
 import { summarizeStatus } from '../messages/status/summary.ts'
@@ -199,8 +203,8 @@ export function statusCommand(options: StatusOptions): Promise<number> {
       const problems = options.json ? [] : await annotateProblems(status.problems, options.features)
       const commands = await loadFeatureCommands(options.features)
       printResult(options, status, () => formatStatus({ ...status, problems }, commands).join('\n'))
-      // With `--wait`, the exit code depends only on convergence. Without it, any problem also makes the command fail.
-      const isHealthy = status.convergence.converged && (wait || status.problems.length === 0)
+      // With `--wait`, the exit code depends only on convergence. Without it, any fault also makes the command fail.
+      const isHealthy = status.convergence.converged && (wait || !status.problems.some(isFault))
       return isHealthy ? exitCode.success : exitCode.failed
     },
     waitMs,

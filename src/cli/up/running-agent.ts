@@ -6,6 +6,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { stringifySetting } from '../../config/config.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
 import type { ProblemCode } from '../../core/vocabulary/note.ts'
+import { isFault } from '../../messages/status/problems.ts'
 import { summarizeStatus } from '../../messages/status/summary.ts'
 import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
@@ -144,7 +145,7 @@ export function isNetworkUp({
   if (routes.installed === 0) return nodes === 1
   // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
   // accept an untested path, provided that the status lists no problems.
-  return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
+  return paths.works > 0 || (paths.untested > 0 && !problems.some(isFault))
 }
 
 /** True if this host's `encrypt` setting is incompatible with every other host's. */

@@ -39,3 +39,7 @@ export function nestProblemsUnderCauses(
 }
 
 const problemsPerCodeMax = 3
+
+/** False for a note, which leaves a host's state OK. A node that is down always counts, whatever its level. */
+export const isFault = ({ code, level }: Pick<ProblemInfo, 'code' | 'level'>): boolean =>
+  level !== 'info' || code === 'node-down'

@@ -1,6 +1,7 @@
 /** Sums up an agent's state in one line: all is well, or what is missing. */
 
 import type { StatusResponse } from '../../wire/proto/starling.ts'
+import { isFault } from './problems.ts'
 
 export interface StatusSummary {
   readonly tone: 'good' | 'warn' | 'bad'
@@ -20,9 +21,9 @@ export function summarizeStatus(state: State): StatusSummary {
     }
   }
   const text = `${name} ${describeConvergedState(state).join(', ')}${isAlone(state) ? aloneText : ''}`
-  return problems.length === 0
-    ? { tone: 'good', label: 'OK', text }
-    : { tone: 'warn', label: 'Converged, with problems', text }
+  return problems.some(isFault)
+    ? { tone: 'warn', label: 'Converged, with problems', text }
+    : { tone: 'good', label: 'OK', text }
 }
 
 const isAlone = ({ nodes, looksForNobody }: State): boolean => nodes === 1 && looksForNobody
