@@ -18,6 +18,7 @@ import { DnsForwarder } from './dns-forwarder.ts'
 import type { DnsSettings } from './feature.ts'
 import { HostResolvers } from './host-resolvers.ts'
 import { type DnsListener, listenForDns } from './listener.ts'
+import { findOwnResolvers } from './own-resolvers.ts'
 import { NameResponder } from './responder.ts'
 
 const refreshIntervalMs = 1_000
@@ -94,6 +95,8 @@ export async function start(
     if (docker && docker.revision !== reportedRevision) {
       reportedRevision = docker.revision
       deliver({ type: 'dns-clients-changed', addresses: docker.otherAddresses() })
+      const ownResolvers = findOwnResolvers(view.ipam.leases(), docker)
+      deliver({ type: 'own-resolvers-changed', ownResolvers })
     }
     return refreshIntervalMs
   })

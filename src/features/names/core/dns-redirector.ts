@@ -13,7 +13,7 @@ import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { type NetworkOfDnsClients, networksContainingClients } from './local-networks.ts'
-import { dnsRedirectTable } from './table.ts'
+import { dnsRedirectTable, type OwnResolver } from './table.ts'
 
 declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
@@ -31,6 +31,7 @@ type RedirectEvent =
    * The addresses that containers have on networks other than starling's. Their DNS queries may come from these too.
    */
   | { readonly type: 'dns-clients-changed'; readonly addresses: readonly Address[] }
+  | { readonly type: 'own-resolvers-changed'; readonly ownResolvers: readonly OwnResolver[] }
 
 export class DnsRedirector {
   /**
@@ -39,6 +40,7 @@ export class DnsRedirector {
   isMissing = false
   readonly #kernel: KernelAccessForFeatures
   #fallbacks: readonly Address[] = []
+  #ownResolvers: readonly OwnResolver[] = []
   /**
    * Returns the host's networks, other than starling's, that contain DNS clients. Memoized on the list of the host's
    * addresses.
@@ -51,7 +53,8 @@ export class DnsRedirector {
     const resource = nftTableResource(context, dnsRedirectTable, () => {
       if (kernel.isPurged) return undefined
       const gateways = kernel.subnets.map(gatewayOf)
-      return gateways.length > 0 ? { gateways, bridge, fallbacks: this.#fallbacks } : 'undecided'
+      if (gateways.length === 0) return 'undecided'
+      return { gateways, bridge, fallbacks: this.#fallbacks, ownResolvers: this.#ownResolvers }
     })
     kernel.maintainTable({
       ...resource,
@@ -81,6 +84,7 @@ export class DnsRedirector {
 
   handle(event: FeatureEvent): void {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
+    if (event.type === 'own-resolvers-changed') this.#ownResolvers = event.ownResolvers
     if (event.type === 'dns-clients-changed')
       this.#clientNetworks = memoized(() =>
         networksContainingClients(this.#kernel.interfaces, event.addresses),

@@ -6,7 +6,7 @@
  */
 
 import { clusterNameserverByFamily } from '../../../core/addresses/dns-names.ts'
-import type { Address } from '../../../core/ip/address.ts'
+import type { Address, Family } from '../../../core/ip/address.ts'
 import {
   families,
   hostChainBases,
@@ -59,6 +59,13 @@ export interface DnsRedirectConfig {
   readonly bridge: string
   /** The resolvers to use while the agent is down. Only the first of each family is used. */
   readonly fallbacks: readonly Address[]
+  readonly ownResolvers?: readonly OwnResolver[]
+}
+
+/** A container that must not get the host's resolver while the agent is down, because it has its own. */
+export interface OwnResolver {
+  readonly client: Address
+  readonly resolver: Address
 }
 
 export const dnsRedirectTable: NftTableDefinition<DnsRedirectConfig> = {
@@ -85,6 +92,13 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
         ...servedFamilies.map((v) => clusterNameserverByFamily[v]),
         ...gateways,
       ]),
+      ...familiesWithOwnResolvers(redirect).map((v) => ({
+        name: `own_resolvers${v}`,
+        type: `type ipv${v}_addr : ipv${v}_addr`,
+        elements: (redirect.ownResolvers ?? [])
+          .filter(({ client }) => client.family === v)
+          .map(({ client, resolver }) => `${client.text} : ${resolver.text}`),
+      })),
       {
         name: 'alive',
         type: `type nf_proto; flags dynamic, timeout; timeout ${heartbeatTimeoutSeconds}s`,
@@ -96,6 +110,9 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
     bridge: redirect.bridge,
   }
 }
+
+const familiesWithOwnResolvers = ({ ownResolvers = [] }: DnsRedirectConfig): Family[] =>
+  families.filter((v) => ownResolvers.some(({ client }) => client.family === v))
 
 /**
  * Chains that fail over to the fallback DNS resolver when the agent is down. The agent sends a heartbeat every second.
@@ -121,16 +138,20 @@ const failoverChains: readonly NftTableChain[] = [
  * Builds the NAT chains. They must run before Docker's, because only the first DNAT of a flow applies, and Docker may
  * publish a container's port 53 on all addresses.
  */
-function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTableChain[] {
+function natChains(redirect: DnsRedirectConfig): NftTableChain[] {
+  const { gateways, fallbacks, bridge } = redirect
   const destinations = families.flatMap((v) => {
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
       all.find(({ family }) => family === v),
     )
     const to = `${nftKeywordByFamily[v]} daddr`
     const dnat = `dnat ${nftKeywordByFamily[v]} to`
+    const failOver = `ct original zone ${fallbackZone} ${to} @nameservers${v} ${dnat}`
     return [
-      fallback &&
-        `ct original zone ${fallbackZone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
+      familiesWithOwnResolvers(redirect).includes(v)
+        ? `${failOver} ${nftKeywordByFamily[v]} saddr map @own_resolvers${v}`
+        : undefined,
+      fallback && `${failOver} ${fallback.text}`,
       gateway && `${to} ${clusterNameserverByFamily[v].text} ${dnat} ${gateway.text}`,
       `${to} @gateways${v} ${dnat} ${to}`,
     ].filter((rule) => rule !== undefined)
