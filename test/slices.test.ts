@@ -107,12 +107,14 @@ describe('the slices', () => {
       '00000010',
       '00000020',
       '00000030',
-      'a0000040',
+      'c0000040',
       '00000050',
       '00000060',
       '00000070',
       '00000080',
       '00000090',
+      '000000a0',
+      '000000b0',
     ]
     assert.deepEqual(hashes.map(sliceOfHash), sliceNumbers)
   })
@@ -125,8 +127,8 @@ describe('a run', () => {
       [
         'in this run: the fixed set, N files',
         'left to npm test -- --slice 1: N files',
-        'in this run: slice 2 of 10, N files',
-        ...[3, 4, 5, 6, 7, 8, 9, 10].map(
+        'in this run: slice 2 of 12, N files',
+        ...[3, 4, 5, 6, 7, 8, 9, 10, 11, 12].map(
           (number) => `left to npm test -- --slice ${number}: N files`,
         ),
       ],
@@ -139,8 +141,8 @@ describe('a run', () => {
   })
 
   for (const [args, message] of [
-    ['--slice 11', "there is no slice '11': choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 or all"],
-    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 or all'],
+    ['--slice 13', "there is no slice '13': choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12 or all"],
+    ['--slice', '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12 or all'],
     ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ...['--changed a b', '--changed --long', '--changed --fixed'].map(

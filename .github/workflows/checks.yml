@@ -40,6 +40,10 @@ jobs:
             command: npm run setup && npm test -- --slice 9
           - part: slice 10
             command: npm run setup && npm test -- --slice 10
+          - part: slice 11
+            command: npm run setup && npm test -- --slice 11
+          - part: slice 12
+            command: npm run setup && npm test -- --slice 12
     runs-on: ubuntu-24.04
     timeout-minutes: 35
     # The tests need root on Debian 12, and make namespaces.

@@ -37,9 +37,12 @@ export const lastReleaseWithoutServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6
 /** The last release that left forwarding unrestricted on Docker hosts. It is a build of 0.2.0. */
 export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
+/** Version 0.4.0, whose `starling compose` tells an internal service by its MAC address. */
+export const firstReleaseWithCompose = '09e0612f7c8e0949e66db29926ebae8875b88755'
+
 /** All released versions, the latest first. */
 export const commitsOfPastReleases = [
-  '09e0612f7c8e0949e66db29926ebae8875b88755',
+  firstReleaseWithCompose,
   lastReleaseWithoutForwardTable,
   commitOfVersion030,
   lastReleaseWithOpenForwarding,

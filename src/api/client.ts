@@ -125,7 +125,7 @@ function describeConnectError(
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no agent listens on ${socket}: start one (starling agent), or name its socket (--socket)`,
     ECONNREFUSED: `the agent of ${socket} is gone: start it again (starling agent)`,
-    EACCES: `no permission to use ${socket}: run as root, or as a member of its group`,
+    EACCES: `no permission to use ${socket}: run as root, or have root admit your group with starling set socketGroup=GROUP`,
   }
   return texts[code] ?? `cannot connect to ${socket}: ${message}`
 }

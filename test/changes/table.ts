@@ -55,7 +55,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/features/cni/**', ['features/{podman,kubernetes}/**/*', 'runtimes/up']],
   ['src/features/compose/**', ['runtimes/{existing-workloads,up}']],
   ['src/features/docker/**', ['runtimes/{existing-workloads,up}', '**/runtimes/projects']],
-  ['src/features/{docker,names}/**', ['features/compose/runtimes/lifecycle']],
+  ['src/features/{docker,names}/**', ['features/compose/runtimes/{lifecycle,second-day}']],
   ['src/features/image/**', ['image/*']],
   ['src/features/kubernetes/**', ['features/policy/e2e/{nodes,pods}']],
   ['src/features/names/**', ['e2e/released']],

@@ -16,7 +16,13 @@ export interface NetworkDeclaration {
   readonly hasOwnDns?: true | undefined
   /** True if Docker resolves the container's names for the other containers of its host, even without the agent. */
   readonly hasLocalAliases?: true | undefined
-  /** The container's MAC address, if it is a marked one. */
+  /** True if the container has a search domain for its network and a closing one. Version 0.4.0 gave it one for its view. */
+  readonly hasNetworkDomain?: true | undefined
+  /** The names of other projects' containers on its host, for which Docker gives this container no answer. */
+  readonly maskedNames?: readonly string[] | undefined
+  /** The container's MAC address on starling's network, if that is fixed. */
+  readonly macAddress?: string | undefined
+  /** The same, from version 0.4.0. Its agent would trust the first bytes of this one to tell an internal service. */
   readonly mac?: string | undefined
   /** Differs for each host and image. A label counts as inherited if the image has the same value. */
   readonly salt?: string | undefined
@@ -36,8 +42,15 @@ export interface DeclaredNetwork {
 /** Reads only the operator's label, never the image's. */
 export const declarationOf = memoized(({ labels = [] }: Workload) => {
   const [, text] = labels.find(([key]) => key === networksLabelKey) ?? []
-  return text === undefined ? undefined : parseDeclaration(text)
+  return readDeclaration(text)
 })
+
+/** A label that cannot be read declares no networks, which confines its container. */
+export const readDeclaration = (text: string | undefined): NetworkDeclaration | undefined =>
+  text === undefined ? undefined : (parseDeclaration(text) ?? { networks: [] })
+
+export const fixedMacOf = (declaration: NetworkDeclaration | undefined): string | undefined =>
+  declaration?.macAddress ?? declaration?.mac
 
 export const spanningNetworksOf = ({ networks }: NetworkDeclaration): DeclaredNetwork[] =>
   networks.filter(({ isLocal }) => !isLocal)
@@ -49,12 +62,6 @@ export const isInternalOnly = ({ networks }: NetworkDeclaration): boolean =>
 export const isConfined = (declaration: NetworkDeclaration): boolean =>
   spanningNetworksOf(declaration).every(({ isInternal }) => isInternal)
 
-/** Docker tells a container's MAC address before its start, and its labels only afterwards. */
-export const macPrefixByKind = { member: '06:53:4d', internal: '06:53:49' } as const
-
-export const kindOfMac = (mac: string): keyof typeof macPrefixByKind | undefined =>
-  (['member', 'internal'] as const).find((kind) => mac.startsWith(macPrefixByKind[kind]))
-
 /** A project's containers without the label count as being on this network. */
 export const defaultNetworkOf = (project: string): string => `${project}_default`
 
@@ -62,9 +69,10 @@ export const defaultNetworkOf = (project: string): string => `${project}_default
 export function parseDeclaration(text: string): NetworkDeclaration | undefined {
   try {
     const declaration: NetworkDeclaration = JSON.parse(text)
-    const { networks, hostname = '', links = [], salt = '' } = declaration
+    const { networks, hostname = '', links = [], salt = '', maskedNames = [] } = declaration
     const isValid =
-      areStrings([hostname, salt]) &&
+      areStrings([hostname, salt, fixedMacOf(declaration) ?? '']) &&
+      areStrings(maskedNames) &&
       networks.every(({ name, aliases }) => areStrings([name]) && areStrings(aliases)) &&
       links.every((link) => areStrings(link) && link.length === 2)
     return isValid ? declaration : undefined

@@ -1,16 +1,27 @@
 /** Connects the Compose feature's core to Docker and to the state directory. */
 
 import { join, relative } from 'node:path'
+import { fixedMacOf } from '../../core/addresses/declared-networks.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
+import { pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { type DockerClient, ignoreNotFound } from '../docker/docker-client.ts'
 import { readOwnContainerId } from '../docker/dockerd.ts'
+import { dockerWorkload } from '../docker/workload.ts'
+import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerTracker } from './container-tracker.ts'
-import { expectationFor } from './core/local-services.ts'
+import { type ComposeContainer, expectationFor } from './core/local-services.ts'
+import {
+  type ListedContainer,
+  listContainers,
+  listedDeclarationOf,
+  mountedNamesOf,
+} from './list-containers.ts'
 import { MountedFiles } from './mounted-files.ts'
-import { ProjectStore } from './project-store.ts'
+import { type DeclaredContainer, ProjectStore } from './project-store.ts'
+import { Reservations } from './reservations.ts'
 import { SearchOrderKeeper } from './search-order-keeper.ts'
 
 /** Runs before Docker's driver grants an address, because that address may be for an internal service. */
@@ -37,8 +48,12 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     log.warn(`cannot write the files of starling compose: ${errorMessageOf(thrown)}`)
 
   const tellCore = (): void => {
-    const { containers } = tracker
-    const expected = containers ? expectationFor(containers) : store.expected
+    const containers = tracker.containers?.map((each) => withoutDoubtfulMac(each, store))
+    const declaredMacs = new Set(store.containers.map(({ mac }) => mac))
+    const undeclared = containers?.filter(
+      ({ declaration }) => !declaredMacs.has(fixedMacOf(declaration) ?? ''),
+    )
+    const expected = undeclared ? expectationFor(undeclared) : store.expected
     if (expected !== store.expected) {
       store.expected = expected
       write(() => store.save()).catch(warn)
@@ -46,11 +61,37 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     deliver({
       type: 'compose-state-read',
       projects: store.projects,
+      reservations: reservations.all,
       containers,
+      declaredMacs,
       expectedWithoutDocker: expected,
     })
   }
-  const tracker: ContainerTracker = new ContainerTracker(tellCore)
+  const sweep = async (project: string, engine: DockerClient): Promise<void> => {
+    const listed = await listContainers(engine)
+    const macs = new Set(listed.map((each) => fixedMacOf(listedDeclarationOf(each))))
+    const mounted = new Set(listed.flatMap(mountedNamesOf))
+    store.containers = store.containers.filter(
+      (each) => each.project !== project || macs.has(each.mac),
+    )
+    await files.remove(project, (name) => !mounted.has(name))
+  }
+  // A service's files wait for the project's next command, because Watchtower removes a container before it copies it.
+  const handleRemoved = (container: ListedContainer): void => {
+    const declared = store.containers.find(({ id, oneOff }) => oneOff && id === container.Id)
+    if (!declared) return
+    write(async () => {
+      store.containers = store.containers.filter((each) => each !== declared)
+      await files.remove(declared.project, (name) => mountedNamesOf(container).includes(name))
+      await store.save()
+    }).catch(warn)
+  }
+  const tracker: ContainerTracker = new ContainerTracker({
+    clock,
+    onChange: tellCore,
+    onRemoved: handleRemoved,
+  })
+  const reservations: Reservations = new Reservations(clock, tellCore)
   const searchOrder = new SearchOrderKeeper({
     clock,
     compose,
@@ -61,7 +102,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   })
   await store.load()
   await files.load().catch(warn)
-  if (store.projects.length > 0 || store.expected !== 'plain') tellCore()
+  if (store.projects.length + store.containers.length > 0 || store.expected !== 'plain') tellCore()
   const updateOwnName = ({ mac }: Lease) => write(() => files.updateOwnName(mac)).catch(warn)
   const unsubscribe = context.effects.subscribe({
     'members-changed': () => searchOrder.updateSoon(),
@@ -70,40 +111,66 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
 
   let directoryOnHost: string | undefined
   offers.dockerObserver = tracker
+  offers.findDeclaredContainer = async (mac) => {
+    const declared = store.containerWith(mac)
+    // Another tool may just have created a member, whose label decides what this container may do at first.
+    if (!declared) await tracker.settle()
+    return declared && workloadOf(declared)
+  }
   offers.prepareDockerStart = async (lease) => {
-    await Promise.all([searchOrder.handleContainerStart(), updateOwnName(lease)])
+    await Promise.all([searchOrder.handleContainerStart(lease), updateOwnName(lease)])
   }
   offers.compose = {
     async readError() {
       if (store.readError) await store.load()
       return store.readError
     },
+    settle: () => tracker.settle(),
     async directoryOnHost() {
       directoryOnHost ??= tracker.engine && (await pathOnHost(config.stateDir, tracker.engine))
       return directoryOnHost
     },
     assign: (request) =>
       write(async () => {
-        const { project, mounts } = request
-        await Promise.all([files.write(project, mounts), store.assign(request)])
-        // A stopped container needs its files to start.
-        const hasMembers =
-          tracker.containers?.some((each) => each.project === project && each.declaration) ?? true
-        if (
-          !hasMembers &&
-          request.remove.length > 0 &&
-          !store.projects.some(({ name }) => name === project)
-        )
-          await files.remove(project)
+        const { project, mounts, remove, reservation } = request
+        store.assign(request)
+        if (reservation) reservations.set(project, reservation)
         tellCore()
+        if (tracker.engine && (request.sweep || remove.length > 0))
+          await sweep(project, tracker.engine)
+        await Promise.all([files.write(project, mounts), store.save()])
       }),
   }
   return {
     async close() {
       unsubscribe()
+      reservations.close()
       await searchOrder.close()
     },
   }
+}
+
+/** A tool that copies a container keeps its labels, but may drop its MAC address. */
+function withoutDoubtfulMac(container: ComposeContainer, store: ProjectStore): ComposeContainer {
+  const { id, declaration, isOneOff } = container
+  const original = store.containerWith(fixedMacOf(declaration) ?? '')
+  if (!declaration || !original || original.id === id || isOneOff) return container
+  return { ...container, declaration: { ...declaration, mac: undefined, macAddress: undefined } }
+}
+
+function workloadOf(container: DeclaredContainer): Workload {
+  const { project, service, oneOff } = container
+  const labels = pickStarlingLabels(
+    container.labels.map((text) => [text.replace(/=.*/s, ''), text.replace(/^[^=]*=?/, '')]),
+  )
+  const workload = dockerWorkload(
+    container,
+    { project, service, labels },
+    { aliases: [], sideAddresses: [] },
+  )
+  return mayBeServiceBackend(workload)
+    ? { ...workload, state: oneOff ? 'one-off' : 'starting' }
+    : workload
 }
 
 /** Docker mounts files by the host's paths, which differ from the agent's if that runs in a container. */

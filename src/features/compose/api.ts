@@ -4,6 +4,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
+import { isReserved } from './core/plan/placement.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { AssignComposeRequest } from './proto/starling.ts'
 
@@ -17,6 +18,8 @@ declare module '../../ports/offers.ts' {
     compose?: {
       /** Says why the services that this host was given are unknown. */
       readError(): Promise<string | undefined>
+      /** Resolves once the agent knows the present state of this host's containers. */
+      settle(): Promise<void>
       /** Undefined until Docker has answered. */
       directoryOnHost(): Promise<string | undefined>
       assign(request: AssignComposeRequest): Promise<void>
@@ -35,16 +38,21 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
     return { compose, host, self }
   }
   return {
-    ComposeProject: async ({ project, services, networks }) => {
+    ComposeProject: async ({ project, services, networks, existingNetworks, allServices }) => {
       const { compose, host, self } = await requireFeature()
       const directory = (await host.directoryOnHost()) ?? ''
+      await host.settle()
+      const requested = new Set(services)
       return {
-        placements: services.flatMap((service) =>
-          compose
-            .placementsOf({ project, service })
-            .map(({ node, nodeName, state }) => ({ service, nodeName, state, own: node === self })),
+        placements: compose
+          .placementsIn(project, services)
+          .map((placement) => ({ ...placement, own: placement.node === self }))
+          .filter(({ service }) => allServices || requested.has(service))
+          .filter((placement) => !(placement.own && isReserved(placement))),
+        internalNetworks: networks.filter((network) =>
+          compose.isInternal({ network, project, isInDocker: existingNetworks.includes(network) }),
         ),
-        internalNetworks: networks.filter((network) => compose.isInternal(network)),
+        foreignNames: compose.foreignNamesFor(project),
         unprotected: compose.whyUnprotected() ?? '',
         complete: compose.isComplete && directory !== '',
         directory,

@@ -1,6 +1,6 @@
 /** The problem codes and messages of `starling compose`. */
 
-import { defineProblem, errorMessage } from '../../core/codes/code.ts'
+import { defineProblem, errorMessage, warningMessage } from '../../core/codes/code.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 
 declare module '../../core/vocabulary/note.ts' {
@@ -31,6 +31,51 @@ export const composeMessages = {
         'run starling set isolate=projects on all hosts',
       ),
     check: '`starling config`',
+  }),
+  'compose-separate-data': defineProblem<{
+    project: string
+    service: string
+    nodes: readonly string[]
+  }>({
+    meaning:
+      'Several hosts have a Compose service that writes to a volume or a folder. Each has its own data, and callers reach any of them. This is a note, and does not make `status` fail.',
+    examples: [{ project: 'shop', service: 'db', nodes: ['h1', 'h2'] }],
+    describe: ({ project, service, nodes }) => ({
+      level: 'info',
+      message: `${service} of the project ${project} has separate volumes on ${formatShortList(nodes)}`,
+      fix: `where it does not belong, run starling compose -p ${project} down ${service}; if that was meant, give it deploy.mode: global`,
+    }),
+    check: '`starling compose ps` on each of the hosts',
+  }),
+  'compose-files-differ': defineProblem<{
+    project: string
+    services: readonly string[]
+    nodes: readonly string[]
+  }>({
+    meaning:
+      'The Compose files of two hosts put a service on different networks, so names and isolation follow neither file.',
+    examples: [{ project: 'shop', services: ['db'], nodes: ['h2'] }],
+    describe: ({ project, services, nodes }) =>
+      warningMessage(
+        `the project ${project} gives ${formatShortList(services)} other networks here than on ${formatShortList(nodes)}`,
+        'copy the same files to each host, and run starling compose up -d there',
+      ),
+    check: '`docker compose config` on each of the hosts',
+  }),
+  'compose-name-hidden': defineProblem<{
+    name: string
+    container: string
+    projects: readonly string[]
+  }>({
+    meaning:
+      "Docker answers a container's name and host name for all older containers on starling's network, even if it is an outside name.",
+    examples: [{ name: 'example.com', container: 'blog-web-1', projects: ['shop'] }],
+    describe: ({ name, container, projects }) =>
+      warningMessage(
+        `for the containers of ${formatShortList(projects)}, Docker answers ${name} with ${container}`,
+        'in their folder, run starling compose up -d --force-recreate',
+      ),
+    check: '`getent hosts NAME` in one of the containers',
   }),
   'compose-refused': {
     meaning: 'The file would not behave here as it does on one host, or this host cannot run it.',

@@ -1,118 +1,145 @@
-/** Follows the containers that Compose has created on this host, including the stopped ones. */
+/** Keeps Docker's listing of this host's Compose containers up to date. */
 
-import { networksLabelKey, parseDeclaration } from '../../core/addresses/declared-networks.ts'
-import {
-  type DockerClient,
-  type DockerEvent,
-  type DockerLabels,
-  isDockerErrorResponse,
-} from '../docker/docker-client.ts'
+import type { Clock } from '../../ports/clock.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import type { DockerClient, DockerEvent } from '../docker/docker-client.ts'
 import type { DockerObserver } from '../docker/docker-event-watcher.ts'
 import { composeLabelKey } from '../docker/workload.ts'
-import { type ComposeContainer, type ContainerState, isRunning } from './core/local-services.ts'
-import { type ListedContainer, listContainers } from './list-containers.ts'
+import { isDataMount } from './core/data-mounts.ts'
+import type { ComposeContainer, ContainerState } from './core/local-services.ts'
+import {
+  composeLabelOf,
+  type ListedContainer,
+  listContainers,
+  listedDeclarationOf,
+} from './list-containers.ts'
+
+export interface ContainerTrackerDeps {
+  readonly clock: Clock
+  onChange(): void
+  onRemoved(container: ListedContainer): void
+}
+
+/** What the events say about a container's latest run, where the listing lags behind or cannot tell. */
+type Phase = 'starting' | 'signalled' | 'exited' | 'killed' | 'removed'
 
 /** Unlike the project's label, Compose does not write this one into images. */
 const composeMarker = composeLabelKey('config-hash')
+const collectEventsMs = 100
+const retryMs = 2_000
 
 export class ContainerTracker implements DockerObserver {
   /** Undefined while Docker does not answer. */
   engine: DockerClient | undefined
-  readonly #onChange: () => void
-  #byId = new Map<string, ComposeContainer>()
-  /** The containers that got a signal. Their exit code does not say whether they have finished their work. */
-  readonly #signalled = new Set<string>()
-  /** The latest request for each container. Its answer is outdated if the container has exited since. */
-  readonly #requests = new Map<string, Promise<unknown>>()
+  readonly #deps: ContainerTrackerDeps
+  readonly #phases = new Map<string, Phase>()
+  #listed: readonly ListedContainer[] = []
+  #cancelTimer: (() => void) | undefined
+  #listing: Promise<void> = Promise.resolve()
 
-  constructor(onChange: () => void) {
-    this.#onChange = onChange
+  constructor(deps: ContainerTrackerDeps) {
+    this.#deps = deps
   }
 
   get containers(): ComposeContainer[] | undefined {
-    return this.engine && [...this.#byId.values()]
+    return (
+      this.engine &&
+      this.#listed.flatMap((each) => {
+        const phase = this.#phases.get(each.Id)
+        return phase === 'removed' ? [] : describe(each, phase)
+      })
+    )
+  }
+
+  /** Resolves once `containers` reflects all events so far. */
+  settle(): Promise<void> {
+    if (this.#cancelTimer) {
+      this.#stopTimer()
+      this.#listing = this.#list().catch(() => this.#listIn(retryMs))
+    }
+    return this.#listing
   }
 
   async handleConnected(engine: DockerClient): Promise<void> {
-    const listed = await listContainers(engine, { label: [composeMarker] })
-    this.#byId = new Map(
-      listed.map((each) => [
-        each.Id,
-        describe(each.Id, new Map(Object.entries(each.Labels ?? {})), stateOf(each)),
-      ]),
-    )
-    this.#signalled.clear()
+    this.#listed = await listContainers(engine, { label: [composeMarker] })
+    this.#phases.clear()
     this.engine = engine
-    this.#onChange()
+    this.#deps.onChange()
   }
 
   handleDisconnected(): void {
     this.engine = undefined
-    this.#onChange()
+    this.#stopTimer()
+    this.#deps.onChange()
   }
 
-  /** Asks nothing after an exit, because a request would restart a dockerd that is shutting down. */
+  /** Asks nothing once a signal has ended a container, because that would restart a dockerd that is shutting down. */
   async handleEvent(event: DockerEvent): Promise<void> {
-    if (event.type === 'networks') return
-    const { id } = event
-    const known = this.#byId.get(id)
-    if (!known && event.type === 'created' && event.labels.has(composeMarker))
-      return this.#store(describe(id, event.labels, 'stopped'))
-    if (!known) return
-    if (event.type === 'signalled') this.#signalled.add(id)
-    if (event.type === 'container' || (event.type === 'state' && !event.state.health))
-      return this.#read(known)
-    if (event.type === 'state' && (isRunning(known) || this.#requests.delete(id)))
-      this.#store({ ...known, state: event.state.health === 'healthy' ? 'healthy' : 'unhealthy' })
-    if (event.type === 'stopped')
-      this.#store({
-        ...known,
-        state: this.#signalled.delete(id) ? 'stopped' : stateAfterExit(event.exitCode),
-      })
-    if (event.type === 'removed') {
-      for (const all of [this.#byId, this.#signalled, this.#requests]) all.delete(id)
-      this.#onChange()
-    }
+    if (event.type === 'networks' || event.type === 'disconnected') return
+    const { id, type } = event
+    const listed = this.#listed.find(({ Id }) => Id === id)
+    const isNew = type === 'created' && event.labels.has(composeMarker)
+    if (!isNew && !listed && !this.#phases.has(id)) return
+    const phase = phaseAfter(type, this.#phases.get(id))
+    if (phase) this.#phases.set(id, phase)
+    if (phase === 'removed' && listed) this.#deps.onRemoved(listed)
+    if (phase === 'killed' || phase === 'removed') this.#deps.onChange()
+    else if (type !== 'signalled') this.#listIn(collectEventsMs)
   }
 
-  async #read(container: ComposeContainer): Promise<void> {
+  readonly #list = coalesceRuns(async () => {
     if (!this.engine) return
-    // The exit code of the last run must not satisfy a dependency any longer.
-    if (!isRunning(container)) this.#store({ ...container, state: 'stopped' })
-    const request = listContainers(this.engine, { id: [container.id] })
-    this.#requests.set(container.id, request)
-    // One container that Docker cannot list must not cost the connection. Its next event asks again.
-    const [listed] = await request.catch((thrown) => {
-      if (isDockerErrorResponse(thrown)) return []
-      throw thrown
-    })
-    if (!listed || this.#requests.get(container.id) !== request) return
-    // Docker reports the network's connection before the start, and still lists the last run then.
-    this.#store({ ...container, state: listed.State === 'running' ? stateOf(listed) : 'stopped' })
+    const removed = [...this.#phases].filter(([, phase]) => phase === 'removed')
+    this.#listed = await listContainers(this.engine, { label: [composeMarker] })
+    for (const [id] of removed) this.#phases.delete(id)
+    // Docker 20.10 reports an exit before its listing has it.
+    if (
+      this.#listed.some(({ Id, State }) => State === 'running' && this.#phases.get(Id) === 'exited')
+    )
+      this.#listIn(collectEventsMs)
+    this.#deps.onChange()
+  })
+
+  #listIn(delayMs: number): void {
+    const { clock } = this.#deps
+    if (this.engine)
+      this.#cancelTimer ??= clock.schedule(clock.now() + delayMs, () => void this.settle())
   }
 
-  #store(container: ComposeContainer): void {
-    this.#requests.delete(container.id)
-    this.#byId.set(container.id, container)
-    this.#onChange()
+  #stopTimer(): void {
+    this.#cancelTimer?.()
+    this.#cancelTimer = undefined
   }
 }
 
-function describe(id: string, labels: DockerLabels, state: ContainerState): ComposeContainer {
-  const [project = '', service = '', oneOff] = ['project', 'service', 'oneoff'].map((key) =>
-    labels.get(composeLabelKey(key)),
-  )
-  const declaration = parseDeclaration(labels.get(networksLabelKey) ?? '')
-  return { id, project, service, state, declaration, isOneOff: oneOff === 'True' }
+function phaseAfter(event: DockerEvent['type'], before: Phase | undefined): Phase | undefined {
+  if (event === 'created' || event === 'container') return 'starting'
+  if (event === 'stopped') return before === 'signalled' ? 'killed' : 'exited'
+  if (event === 'signalled') return before === 'killed' ? before : 'signalled'
+  return event === 'removed' ? 'removed' : before
 }
+
+const describe = (listed: ListedContainer, phase: Phase | undefined): ComposeContainer => ({
+  id: listed.Id,
+  project: composeLabelOf(listed, 'project') ?? '',
+  service: composeLabelOf(listed, 'service') ?? '',
+  isOneOff: composeLabelOf(listed, 'oneoff') === 'True',
+  declaration: listedDeclarationOf(listed),
+  state: stateOf(listed, phase),
+  hasData: (listed.Mounts ?? []).some(({ Type, Source, Destination, RW }) =>
+    isDataMount({ type: Type, source: Source, target: Destination, read_only: !RW }),
+  ),
+})
 
 /** Reads a status such as `Up 5 seconds (healthy)` or `Exited (0) 2 days ago`. */
-function stateOf({ State, Status }: ListedContainer): ContainerState {
+function stateOf({ State, Status }: ListedContainer, phase: Phase | undefined): ContainerState {
   const [, detail] = /\((.*)\)/.exec(Status) ?? []
-  if (State === 'exited') return stateAfterExit(Number(detail))
+  if (phase === 'killed') return 'stopped'
+  if (State === 'restarting') return State
+  // The exit code of an earlier run, or of one that a signal has ended, does not say whether the work is done.
+  if (State === 'exited' && (phase ?? 'exited') === 'exited')
+    return detail === '0' ? 'completed' : 'failed'
   if (State !== 'running') return 'stopped'
   if (detail === 'healthy' || detail === 'unhealthy') return detail
   return detail ? 'starting' : 'running'
 }
-
-const stateAfterExit = (code: number): ContainerState => (code === 0 ? 'completed' : 'failed')

@@ -1,8 +1,9 @@
 /** Writes the files that members mount, in place. A container may change its own in any way. */
 
-import { chmod, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { chmod, chown, type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
 import { reorderSearchLine, type SearchOrder } from './core/search-domains.ts'
 import type { MountedFileInfo } from './proto/starling.ts'
@@ -36,22 +37,21 @@ export class MountedFiles {
     this.#searchOrders.delete(project)
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
-      const mac = macInHostsFile(file.text)
-      const isOfThisContainer = this.#macByPath.get(path) === mac
-      if (file.keep && isOfThisContainer && (await stat(path).catch(() => undefined))?.isFile())
-        return
-      this.#macByPath.set(path, mac)
+      if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
+      this.#macByPath.set(path, macInHostsFile(file.text))
       // Docker makes a directory in the place of a missing file.
-      await rmdir(path).catch(() => undefined)
+      await rm(path, { force: true, recursive: true })
       await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))
       await chmod(path, 0o644)
     })
     await Promise.all(writes)
   }
 
-  async remove(project: string): Promise<void> {
+  /** Removes those of a project's files whose names `isUnused` accepts. */
+  async remove(project: string, isUnused: (name: string) => boolean): Promise<void> {
     this.#searchOrders.delete(project)
     for (const path of await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)) {
+      if (!isUnused(basename(path))) continue
       this.#macByPath.delete(path)
       await rm(path, { force: true, recursive: true })
     }
@@ -86,13 +86,29 @@ export class MountedFiles {
   }
 }
 
-/** Leaves a file alone that its container has made unwritable or huge. */
+/** Leaves a file alone that its container has made immutable or huge. */
 async function edit(
   path: string,
   change: (text: string, file: FileHandle) => Promise<void>,
 ): Promise<void> {
-  await using file = await open(path, 'r+').catch(() => undefined)
+  await using file = await openForWriting(path).catch(() => undefined)
   if (!file) return
   const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(fileBytesMax))
   if (bytesRead < fileBytesMax) await change(buffer.toString('latin1', 0, bytesRead), file)
+}
+
+/** A container may have changed the file's mode or owner, which the agent cannot override. It gets both back. */
+async function openForWriting(path: string): Promise<FileHandle> {
+  try {
+    return await open(path, 'r+')
+  } catch (thrown) {
+    if (errorCodeOf(thrown) !== 'EACCES') throw thrown
+  }
+  const { uid, gid, mode } = await stat(path)
+  await chown(path, process.getuid?.() ?? 0, gid)
+  await chmod(path, mode | 0o600)
+  return open(path, 'r+').finally(async () => {
+    await chmod(path, mode)
+    await chown(path, uid, gid)
+  })
 }

@@ -1,4 +1,4 @@
-/** Stores which services this host has been given. */
+/** Stores which services this host has, and what the agent must know of their containers before Docker answers. */
 
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,15 +6,23 @@ import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import type { ContainerKind } from '../offers.ts'
 import type { AssignedProject } from './core/local-services.ts'
-import type { AssignComposeRequest } from './proto/starling.ts'
+import type {
+  AssignComposeRequest,
+  ComposeFileInfo,
+  DeclaredContainerInfo,
+} from './proto/starling.ts'
+
+export type DeclaredContainer = Omit<DeclaredContainerInfo, 'keep'> & { readonly project: string }
 
 export class ProjectStore {
   projects: readonly AssignedProject[] = []
-  /** The kinds of container that Docker may start at a boot, before it answers any question. */
+  containers: readonly DeclaredContainer[] = []
+  /** The kinds of undeclared container that Docker may start at a boot, before it answers any question. */
   expected: ContainerKind = 'plain'
   /** Why the stored projects are unknown. Taking them for none could start a second database. */
   readError: string | undefined
   readonly #path: string
+  #savedText: string | undefined
 
   constructor(directory: string) {
     this.#path = join(directory, 'compose-projects')
@@ -23,15 +31,19 @@ export class ProjectStore {
   async load(): Promise<void> {
     this.readError = undefined
     try {
-      const stored: Pick<this, 'projects' | 'expected'> = JSON.parse(
-        await readFile(this.#path, 'utf8'),
-      )
+      const stored: Pick<this, 'projects' | 'expected'> & Partial<Pick<this, 'containers'>> =
+        JSON.parse(await readFile(this.#path, 'utf8'))
       this.projects = stored.projects.map((each) => ({
         ...each,
         services: [...each.services],
         members: [...each.members],
       }))
-      this.expected = stored.expected
+      this.containers =
+        stored.containers?.map((each) => ({ ...each, labels: [...each.labels] })) ?? []
+      // Version 0.4.0 declared no containers, and left out those that it could tell by their MAC address.
+      const mayHideInternal =
+        !stored.containers && this.projects.some(({ needsIsolation }) => needsIsolation)
+      this.expected = mayHideInternal ? 'internal' : stored.expected
     } catch (thrown) {
       if (errorCodeOf(thrown) === 'ENOENT') return
       this.readError = `cannot read ${this.#path} (${errorMessageOf(thrown)}): remove it, and name this host's services again`
@@ -40,23 +52,60 @@ export class ProjectStore {
   }
 
   async save(): Promise<void> {
-    const { projects, expected } = this
-    if (this.readError) return
-    if (projects.length === 0 && expected === 'plain') return rm(this.#path, { force: true })
-    const text = JSON.stringify({ projects, expected })
-    await replaceFileAtomically(this.#path, text, 0o600, `${this.#path}.${process.pid}.tmp`)
+    const { projects, containers, expected } = this
+    const text = JSON.stringify({ projects, containers, expected })
+    if (this.readError || text === this.#savedText) return
+    if (projects.length + containers.length === 0 && expected === 'plain')
+      await rm(this.#path, { force: true })
+    else await replaceFileAtomically(this.#path, text, 0o600, `${this.#path}.${process.pid}.tmp`)
+    this.#savedText = text
   }
 
-  async assign({ project: name, add, remove, file }: AssignComposeRequest): Promise<void> {
+  /** A container of `run` may have its service's `mac_address`. */
+  containerWith(mac: string): DeclaredContainer | undefined {
+    const all = this.containers.filter((each) => each.mac === mac)
+    return all.find(({ oneOff }) => !oneOff) ?? all[0]
+  }
+
+  assign({ project: name, add, remove, file, containers }: AssignComposeRequest): void {
+    for (const { keep, ...container } of containers) {
+      const others = this.containers.filter(
+        ({ mac, oneOff }) => mac !== container.mac || oneOff !== container.oneOff,
+      )
+      if (!keep || others.length === this.containers.length)
+        this.containers = [...others, { ...container, project: name }]
+    }
     if (!file && add.length + remove.length === 0) return
     const before = this.projects.find((each) => each.name === name)
     const kept =
       before?.services.filter((each) => !remove.includes(each) && !remove.includes('*')) ?? []
     const services = [...new Set([...kept, ...add])].sort()
-    const { members = [], needsIsolation = false } = file ?? before ?? {}
+    const facts = file
+      ? joinFiles(file, { before, services })
+      : (before ?? { members: [], needsIsolation: false })
     const others = this.projects.filter((each) => each !== before)
-    this.projects =
-      services.length > 0 ? [...others, { name, services, members, needsIsolation }] : others
-    await this.save()
+    this.projects = services.length > 0 ? [...others, { ...facts, name, services }] : others
+  }
+}
+
+/** Several files may share a project's name. What the earlier ones said holds while this host has one of their services. */
+function joinFiles(
+  file: ComposeFileInfo,
+  { before, services }: { before: AssignedProject | undefined; services: readonly string[] },
+): Omit<AssignedProject, 'name' | 'services'> {
+  const others = services.filter((name) => !file.services.some((each) => each.name === name))
+  const earlier = others.length > 0 && file.services.length > 0 ? before : undefined
+  return {
+    members: [...file.members, ...(earlier?.members.filter((name) => others.includes(name)) ?? [])],
+    needsIsolation: file.needsIsolation,
+    file: {
+      services: [
+        ...file.services,
+        ...(earlier?.file?.services.filter(({ name }) => others.includes(name)) ?? []),
+      ],
+      internalNetworks: [
+        ...new Set([...file.internalNetworks, ...(earlier?.file?.internalNetworks ?? [])]),
+      ],
+    },
   }
 }

@@ -3,6 +3,7 @@
  * this host, so it goes first only while it is complete.
  */
 
+import type { Lease } from '../../core/addresses/lease.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ComposeView } from './core/compose.ts'
@@ -15,7 +16,7 @@ export interface SearchOrderKeeperDeps {
   apply(orderOf: (project: string) => SearchOrder): Promise<void>
 }
 
-/** The time for Docker to start and describe a container, whose names may also be in use elsewhere. */
+/** The time for Docker to start and describe an undeclared container, whose names may also be in use elsewhere. */
 const startMs = 3_000
 const collectChangesMs = 100
 
@@ -29,11 +30,11 @@ export class SearchOrderKeeper {
     this.#deps = deps
   }
 
-  async handleContainerStart(): Promise<void> {
+  async handleContainerStart(lease: Lease): Promise<void> {
     const { clock, compose } = this.#deps
-    for (const { project } of compose.startableMembers())
+    for (const { project } of lease.workload ? [] : compose.startableMembers(lease))
       this.#startingUntil.set(project, clock.now() + startMs)
-    if (this.#startingUntil.size > 0) await this.update()
+    if (lease.workload || this.#startingUntil.size > 0) await this.update()
   }
 
   updateSoon(): void {

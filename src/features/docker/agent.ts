@@ -6,12 +6,13 @@ import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { createDockerClient } from './docker-client.ts'
 import { DockerEventWatcher } from './docker-event-watcher.ts'
 import { hasDocker, readDockerdInstanceId } from './dockerd.ts'
-import type { UnresponsiveAddressFinder } from './driver.ts'
+import type { IpamDriverDeps, UnresponsiveAddressFinder } from './driver.ts'
 import type { DockerSettings } from './feature.ts'
 import { serveDockerIpamPlugin } from './ipam-plugin.ts'
 
 declare module '../../ports/offers.ts' {
   interface ApisOfferedByFeatures {
+    findDeclaredContainer?: IpamDriverDeps['findDeclared']
     /** Docker gets the lease's address only once this has resolved. It never rejects. */
     prepareDockerStart?: (lease: Lease) => Promise<void>
   }
@@ -40,6 +41,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
   const listener = await serveDockerIpamPlugin({
     ...context,
     findUnresponsive,
+    findDeclared: context.offers.findDeclaredContainer,
     async startGate(leases) {
       for (const lease of leases) await context.offers.prepareDockerStart?.(lease)
       return context.offers.startGate?.(leases)

@@ -1,7 +1,8 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
-import { toDnsNames } from '../../core/addresses/dns-names.ts'
+import { containerDnsNames, toDnsNames } from '../../core/addresses/dns-names.ts'
 import type { ContainerAttachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
+import type { Workload } from '../../core/addresses/workload.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { NeighbourQuery } from '../../core/kernel/route.ts'
@@ -27,6 +28,8 @@ export interface IpamDriverDeps {
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: ContainerStartGate | undefined
+  /** Describes the container with this MAC address, if that is known before its start. */
+  readonly findDeclared?: ((mac: string) => Promise<Workload | undefined>) | undefined
 }
 
 /** Creates the request handlers, keyed by the method name in the URL path. */
@@ -136,11 +139,20 @@ class Driver {
       ifname: '',
     }
     const name = readStringField(options, dockerOptions.name)
-    const isRepeated = this.#agentControl.view().ipam.of(attachment).length > 0
+    const workload = await this.#deps.findDeclared?.(mac)
+    const [earlier] = this.#agentControl.view().ipam.of(attachment)
+    // A declared container keeps its MAC address, so the lease is from an earlier run, or from the container it replaces.
+    const isOutdated = earlier && workload && !requested
+    if (isOutdated && !(await this.#releaseIfUnresponsive(earlier.address)))
+      throw new IpamDriverError(
+        `another container still runs with the MAC address ${mac}: run starling compose up -d`,
+      )
+    const isRepeated = earlier && !isOutdated
     const lease = await this.#allocate(requested, {
       attachment,
       name,
-      naming: toDnsNames([name]),
+      naming: workload ? containerDnsNames(workload) : toDnsNames([name]),
+      ...(workload && { workload }),
       families: [prefix.family],
       mac,
     })
@@ -183,7 +195,7 @@ class Driver {
 
   async #allocate(
     requested: Address | undefined,
-    wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'naming' | 'families' | 'mac'>,
+    wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'naming' | 'workload' | 'families' | 'mac'>,
   ): Promise<Lease> {
     // Leave the identity of the container's network namespace empty, because Docker's request does not identify the
     // container.

@@ -5,8 +5,9 @@
 
 import {
   declarationOf,
-  kindOfMac,
+  fixedMacOf,
   networksLabelKey,
+  readDeclaration,
   spanningNetworksOf,
 } from '../../core/addresses/declared-networks.ts'
 import {
@@ -36,15 +37,16 @@ export function workloadLabelsOf(
   image: DockerLabels | undefined,
 ): WorkloadLabels {
   const { labels } = container
-  // An image cannot choose the MAC address, and whoever has marked it has also written that label.
-  const isMarked = container.endpoints.some(({ mac }) => kindOfMac(mac))
+  // An image cannot choose the MAC address, so a label that knows it was written for this container.
+  const declaredMac = fixedMacOf(readDeclaration(labels.get(networksLabelKey)))
+  const isDeclared = container.endpoints.some(({ mac }) => mac !== '' && mac === declaredMac)
   const isOwn = (key: string): boolean =>
-    image ? labels.get(key) !== image.get(key) : isMarked && key === networksLabelKey
+    image ? labels.get(key) !== image.get(key) : isDeclared && key === networksLabelKey
   // Decide whether Compose created this container, from labels that Compose sets only on containers. The `project` and
   // `service` labels would prove nothing, because a container can inherit them from an image that Compose built.
   const isCreatedByCompose = image
     ? ['config-hash', 'image', 'slug'].map(composeLabelKey).some(isOwn)
-    : isMarked || isNamedByCompose(container)
+    : isDeclared || isNamedByCompose(container)
   const [project, service] = ['project', 'service']
     .map(composeLabelKey)
     .map((key) => (isCreatedByCompose || isOwn(key) ? labels.get(key) : undefined))
@@ -83,7 +85,7 @@ export function notReadyReasonOf(
 
 /** Builds the agent's description of a Docker container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
-  { id, name }: InspectedContainer,
+  { id, name }: Pick<InspectedContainer, 'id' | 'name'>,
   { project, service, labels, imageLabels }: WorkloadLabels,
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {

@@ -3,13 +3,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  macPrefixByKind,
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../src/core/addresses/declared-networks.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { createStateMachine as compose } from '../../../src/features/compose/core/compose.ts'
-import type { ComposeContainer } from '../../../src/features/compose/core/local-services.ts'
+import type {
+  AssignedProject,
+  ComposeContainer,
+  FileService,
+  Reservation,
+} from '../../../src/features/compose/core/local-services.ts'
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine as names } from '../../../src/features/names/core/names.ts'
 import { rulesThatAllowConnection } from '../../../src/features/policy/core/allowed/network-policy.ts'
@@ -38,6 +42,21 @@ const declare = (service: string, networks: readonly string[]): NetworkDeclarati
   hasLocalAliases: true,
 })
 
+const shop: AssignedProject = {
+  name: 'shop',
+  services: ['db'],
+  members: ['db', 'mail'],
+  needsIsolation: true,
+}
+
+const shopWith = (db: Partial<FileService>, internalNetworks: string[] = []): AssignedProject => ({
+  ...shop,
+  file: {
+    services: [{ name: 'db', networks: 'a', hasData: false, isGlobal: false, ...db }],
+    internalNetworks,
+  },
+})
+
 function startCluster() {
   const [cluster, h1, h2] = startHostPair({
     stateMachines: [...hostOptionsWithPolicyFeature.stateMachines, names, compose],
@@ -49,10 +68,11 @@ function startCluster() {
     name: string,
     networks?: readonly string[],
     origin: 'labels' | 'imageLabels' = 'labels',
+    label = JSON.stringify(declare(name.replace(/.*-/, ''), networks ?? [])),
   ) => {
     const [project = '', service = ''] = name.split('-')
     const labels = networks && {
-      [origin]: [[networksLabelKey, JSON.stringify(declare(service, networks))]],
+      [origin]: [[networksLabelKey, label]],
     }
     const workload: Workload = {
       name,
@@ -66,14 +86,20 @@ function startCluster() {
     cluster.advance(3_000)
     return address
   }
-  const describeDocker = (host: TestHost, containers: readonly ComposeContainer[] | undefined) => {
-    const projects = [
-      { name: 'shop', services: ['db'], members: ['db', 'mail'], needsIsolation: true },
-    ]
+  const describeDocker = (
+    host: TestHost,
+    containers: readonly ComposeContainer[] | undefined,
+    {
+      projects = [shop],
+      reservations = [],
+    }: { projects?: AssignedProject[]; reservations?: Reservation[] } = {},
+  ) => {
     host.push({
       type: 'compose-state-read',
       projects,
+      reservations,
       containers,
+      declaredMacs: new Set(),
       expectedWithoutDocker: 'internal',
     })
     cluster.advance(3_000)
@@ -103,6 +129,7 @@ const dbContainer: ComposeContainer = {
   isOneOff: false,
   declaration: declare('db', ['shop_back']),
   state: 'stopped',
+  hasData: false,
 }
 
 test('containers resolve and admit each other only on a shared network', () => {
@@ -132,7 +159,9 @@ test('containers resolve and admit each other only on a shared network', () => {
   )
   assert.ok(mayCall(h1, web, outside))
   assert.deepEqual(
-    ['shop_back', 'proxy'].filter((name) => composeOf(h1).isInternal(name)),
+    ['shop_back', 'proxy'].filter((name) =>
+      composeOf(h1).isInternal({ network: name, project: 'blog', isInDocker: false }),
+    ),
     ['shop_back'],
   )
 })
@@ -148,7 +177,7 @@ test("a container without the label is on its project's default network, whateve
   )
   assert.deepEqual([resolve(h2, web, 'old'), resolve(h2, db, 'old')], [[old], undefined])
   assert.ok(isConnectionAllowed(h1, old, web) && mayCall(h1, old, outside))
-  assert.equal(composeOf(h2).placementsOf({ project: 'shop', service: 'old' })[0]?.state, 'unknown')
+  assert.equal(composeOf(h2).placementsIn('shop', ['old'])[0]?.state, 'unknown')
 })
 
 test("Docker's answer goes first only while no other host has one of the names", () => {
@@ -169,6 +198,7 @@ test("Docker's answer goes first only while no other host has one of the names",
 
 test('an undescribed container stays inside only while it could be an internal one', () => {
   const { cluster, h1, run, describeDocker } = startCluster()
+  const open = run(h1, 'open')
   const mayNewContainerLeave = (id: string, mac = ''): boolean => {
     const attachment = { door: 'docker', network: '', id, ifname: '' } as const
     const reply = h1.command({
@@ -176,13 +206,15 @@ test('an undescribed container stays inside only while it could be an internal o
       request: { ...makeLeaseRequest(id, {}), attachment, mac },
     })
     cluster.advance(100)
-    return mayCall(h1, formatAllocationResult(h1.replies.get(reply)), outside)
+    const address = formatAllocationResult(h1.replies.get(reply))
+    assert.equal(mayCall(h1, address, open), mayCall(h1, address, outside))
+    return mayCall(h1, address, outside)
   }
   assert.ok(mayNewContainerLeave('before any project'))
-  const mac = `${macPrefixByKind.internal}:00:00:01`
+  const mac = '06:53:49:00:00:01'
   describeDocker(h1, [{ ...dbContainer, declaration: { ...declare('db', ['shop_back']), mac } }])
   assert.deepEqual(
-    [mayNewContainerLeave('marked', mac), mayNewContainerLeave('beside a marked one')],
+    [mayNewContainerLeave('with its MAC', mac), mayNewContainerLeave('with another')],
     [false, true],
   )
   describeDocker(h1, undefined)
@@ -201,7 +233,7 @@ test('other hosts see the least ready container of a service, and the service it
       containers?.map((each) => ({ ...dbContainer, ...each })),
     )
     return composeOf(h1)
-      .placementsOf({ project: 'shop', service: 'db' })
+      .placementsIn('shop', ['db'])
       .map(({ state }) => state)
       .join()
   }
@@ -218,4 +250,66 @@ test('networks count as unprotected beside an older agent', () => {
   h1.receive(makeRecordWithProjectMembers(c, '172.20.0.0/22', 'workloads'))
   cluster.advance(100)
   assert.match(composeOf(h1).whyUnprotected() ?? '', /too old on .*upgrade/)
+})
+
+test('a label that cannot be read confines its container in both directions', () => {
+  const { h1, run } = startCluster()
+  const web = run(h1, 'shop-web', ['shop_default'])
+  const unread = run(h1, 'shop-db', [], 'labels', '{"networks":[{"aliases":["db"]}]}')
+  assert.deepEqual(
+    [mayCall(h1, unread, outside), mayCall(h1, unread, web), isConnectionAllowed(h1, unread, web)],
+    [false, false, false],
+  )
+})
+
+const problemsOf = (host: TestHost): string[] =>
+  host.agent.view().problems.flatMap(({ code }) => (code.startsWith('compose') ? code : []))
+
+test('a service with data on two hosts is reported, unless its file asks for that', () => {
+  const { h1, h2, describeDocker } = startCluster()
+  const problemsWith = (db: Partial<FileService>, containers: ComposeContainer[] = []) => {
+    for (const host of [h1, h2]) describeDocker(host, containers, { projects: [shopWith(db)] })
+    return problemsOf(h1).join()
+  }
+  assert.equal(problemsWith({}), '')
+  assert.equal(problemsWith({ hasData: true }), 'compose-separate-data')
+  assert.equal(problemsWith({ hasData: true, isGlobal: true }), '')
+  assert.equal(problemsWith({}, [{ ...dbContainer, hasData: true }]), 'compose-separate-data')
+  describeDocker(h1, [], { projects: [] })
+  assert.deepEqual([h1, h2].flatMap(problemsOf), [])
+})
+
+test('files that give a service different networks are reported on both hosts', () => {
+  const { h1, h2, describeDocker } = startCluster()
+  describeDocker(h1, [], { projects: [shopWith({})] })
+  describeDocker(h2, [], { projects: [shopWith({ networks: 'b' })] })
+  assert.deepEqual([h1, h2].flatMap(problemsOf), ['compose-files-differ', 'compose-files-differ'])
+  describeDocker(h2, [], { projects: [shopWith({ name: 'mail', networks: 'b' })] })
+  assert.deepEqual([h1, h2].flatMap(problemsOf), [])
+})
+
+test('a network is internal while a file defines it so, whatever the members have learned', () => {
+  const { h1, h2, run, describeDocker } = startCluster()
+  const isInternal = (host: TestHost, project = 'blog', isInDocker = false) =>
+    composeOf(host).isInternal({ network: 'shop_back', project, isInDocker })
+  describeDocker(h2, [], { projects: [shopWith({}, ['shop_back'])] })
+  assert.deepEqual(
+    [isInternal(h1), isInternal(h2), isInternal(h2, 'shop'), isInternal(h2, 'blog', true)],
+    [true, true, false, false],
+  )
+  run(h2, 'shop-db', ['shop_back'])
+  describeDocker(h2, [], { projects: [shopWith({})] })
+  assert.ok(!isInternal(h1))
+})
+
+test('other hosts see a reservation until the service belongs to its host', () => {
+  const { h1, h2, describeDocker } = startCluster()
+  const reservations: Reservation[] = [
+    { project: 'shop', services: ['db', 'web'], state: 'creating' },
+  ]
+  describeDocker(h2, [], { reservations })
+  const seen = composeOf(h1)
+    .placementsIn('shop', [])
+    .map(({ service, state }) => `${service} ${state}`)
+  assert.deepEqual(seen.sort(), ['db stopped', 'web creating'])
 })

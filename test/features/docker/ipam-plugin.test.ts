@@ -31,6 +31,8 @@ after(() => rmSync(directory, { recursive: true }))
 const pool = '172.16.8.0/22'
 const pool6 = 'fd00:10:0:1::/64'
 const mac = '02:42:ac:10:08:02'
+const declaredMac = '0a:00:00:00:00:01'
+const declared = { name: 'shop-db-1', project: 'shop', aliases: ['db'] }
 const gatewayType = { RequestAddressType: 'com.docker.network.gateway' }
 const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress': value })
 
@@ -57,6 +59,7 @@ async function open(clock: Clock = realClock): Promise<void> {
     agentControl,
     findUnresponsive: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
+    findDeclared: async (each) => (each === declaredMac ? declared : undefined),
     clock,
     reportProblem: (report) => reports.push(report),
   })
@@ -273,6 +276,22 @@ describe('the driver', () => {
     silent.add('172.16.8.77')
     assert.equal((await done('RequestAddress', next)).Address, '172.16.8.77/22')
     assert.equal(agentControl.leases.get('172.16.8.77')?.mac, '02:42:ac:10:08:09')
+  })
+
+  test('describes a declared container in its lease, and starts no second one with its MAC address', async () => {
+    const { Address } = await requestAddress(macOption(declaredMac))
+    const [first] = agentControl.commands
+    assert.ok(first?.type === 'allocate')
+    assert.deepEqual(first.request.workload, declared)
+    assert.deepEqual(first.request.naming?.names, ['shop-db-1', 'db.shop'])
+    const again = { PoolID: pool, Options: macOption(declaredMac) }
+    await refused('RequestAddress', again, /another container still runs/)
+    silent.add(String(Address).replace(/\/.*/, ''))
+    await done('RequestAddress', again)
+    assert.deepEqual(
+      agentControl.commands.map(({ type }) => type),
+      ['allocate', 'release', 'allocate'],
+    )
   })
 
   test('recognises a call that Docker repeats without its contents', async () => {

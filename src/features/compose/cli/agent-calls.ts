@@ -1,16 +1,24 @@
 /** The calls to the agent. Each has its own connection, because Compose may run for days in between. */
 
+import { access, constants } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../../../api/client.ts'
 import { type CliFeatures, loadFeatureProtos } from '../../../cli/feature.ts'
 import { CommandError, fetchStatus, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { socketPathFromEnvironment } from '../../../config/socket-path.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import type { StatusResponse } from '../../../wire/proto/starling.ts'
-import type { Project } from '../core/plan/project.ts'
-import type { AssignComposeRequest, ComposeProjectResponse } from '../proto/starling.ts'
+import type { ServicePlacement } from '../core/plan/placement.ts'
+import type {
+  AssignComposeRequest,
+  ComposeProjectRequest,
+  ComposeProjectResponse,
+} from '../proto/starling.ts'
 
 /** After dockerd has closed the agent's connection, the agent waits for up to 30 s. */
 const completeWithinMs = 35_000
+/** An agent that hangs must not hold up a command that does not need it. */
+const glanceTimeoutMs = 2_000
 
 export class AgentCalls {
   readonly #features: CliFeatures
@@ -23,21 +31,45 @@ export class AgentCalls {
     return this.#call(fetchStatus)
   }
 
+  /** Says so if this user may not use the agent's socket. */
+  async findMissingPermission(): Promise<string | undefined> {
+    const code = await access(socketPathFromEnvironment(), constants.W_OK).catch(errorCodeOf)
+    return code === 'EACCES'
+      ? 'no permission to use the agent: run this as root, or have root run starling set socketGroup=docker'
+      : undefined
+  }
+
   async assign(change: Partial<AssignComposeRequest>): Promise<void> {
-    const request = { project: '', add: [], remove: [], file: null, mounts: [], ...change }
+    const lists = { add: [], remove: [], mounts: [], containers: [] }
+    const request = {
+      project: '',
+      file: null,
+      reservation: null,
+      sweep: false,
+      ...lists,
+      ...change,
+    }
     await this.#call((agent) => agent.call('AssignCompose', request, mutatingCallTimeoutMs))
   }
 
-  /** Waits until the agent knows the services of all hosts. `checkpoint` may throw to end the wait. */
+  /** Returns where a project's services are, as far as the agent knows at once. */
+  async glance(project: string, services: readonly string[]): Promise<readonly ServicePlacement[]> {
+    const request = { project, services, networks: [], existingNetworks: [], allServices: true }
+    const answer = await this.#call((agent) =>
+      agent.call('ComposeProject', request, glanceTimeoutMs),
+    )
+    return answer.placements
+  }
+
+  /** Waits until the agent knows the services of all hosts. */
   async survey(
-    { name, services, networks }: Project,
-    checkpoint: () => void,
+    query: Omit<ComposeProjectRequest, 'allServices'>,
+    interruption: AbortSignal,
   ): Promise<ComposeProjectResponse> {
-    const external = [...networks.values()].flatMap((each) => (each.external ? each.name : []))
-    const request = { project: name, services: [...services.keys()], networks: external }
+    const request = { ...query, allServices: true }
     const deadline = performance.now() + completeWithinMs
     while (performance.now() < deadline) {
-      checkpoint()
+      interruption.throwIfAborted()
       const answer = await this.#call((agent) =>
         agent.call('ComposeProject', request, mutatingCallTimeoutMs),
       )
@@ -58,7 +90,8 @@ export class AgentCalls {
       use,
       await loadFeatureProtos(this.#features),
     )
-    if (answer instanceof ApiError) throw answer
-    return answer
+    if (!(answer instanceof ApiError)) return answer
+    const missing = await this.findMissingPermission()
+    throw missing ? new CommandError(answer.code, missing) : answer
   }
 }

@@ -12,8 +12,10 @@ export interface Invocation {
   readonly globals: readonly Option[]
   readonly command: string
   readonly options: readonly Option[]
-  /** The services. For `run`, one service and its command line. */
+  /** Usually the services. See `servicesNamedIn`. */
   readonly operands: readonly string[]
+  /** True if the last option lacks its value, for which it would take any word that followed. */
+  readonly isCutShort: boolean
 }
 
 /** The options that take a value, each with its letter if it has one. */
@@ -30,6 +32,20 @@ const optionsByCommand: ReadonlyMap<string, string> = new Map([
   ],
   ['config', 'format hash output/o'],
   ['down', 'rmi timeout/t'],
+  ['attach', 'detach-keys index'],
+  ['commit', 'author/a change/c index message/m'],
+  ['cp', 'index'],
+  ['events', 'since until'],
+  ['exec', 'env/e index user/u workdir/w'],
+  ['export', 'index output/o'],
+  ['images', 'format'],
+  ['kill', 'signal/s'],
+  ['logs', 'index since tail/n until'],
+  ['port', 'index protocol'],
+  ['ps', 'filter format status'],
+  ['stats', 'format'],
+  ['stop', 'timeout/t'],
+  ['volumes', 'format'],
 ])
 
 export function parseInvocation(args: readonly string[]): Invocation {
@@ -38,16 +54,38 @@ export function parseInvocation(args: readonly string[]): Invocation {
     operands: [written = '', ...rest],
   } = split(args, globalOptions, 'first-operand')
   const command = written === 'convert' ? 'config' : written
+  const withValue = optionsByCommand.get(command) ?? ''
   const { options, operands } = split(
     rest,
-    optionsByCommand.get(command) ?? '',
-    command === 'run' ? 'first-operand' : 'end',
+    withValue,
+    command === 'run' || command === 'exec' ? 'first-operand' : 'end',
   )
-  return { globals, command, options, operands }
+  const isCutShort = options.some(
+    ({ name, value }) => value === undefined && withValue.split(/[ /]/).includes(name),
+  )
+  return { globals, command, options, operands, isCutShort }
+}
+
+export function servicesNamedIn({ command, operands }: Invocation): readonly string[] {
+  if (command === 'cp') return operands.flatMap((each) => /^([\w.-]+):/.exec(each)?.[1] ?? [])
+  if (command === 'scale') return operands.map(serviceIn)
+  return ['run', 'exec', 'port', 'commit'].includes(command) ? operands.slice(0, 1) : operands
+}
+
+/** Reads `SERVICE=NUMBER`. */
+export const serviceIn = (text: string): string => text.replace(/=.*/s, '')
+
+/** `names` are the spellings of one flag. As in Compose, the last one counts. Undefined if it is not given. */
+export function flagOf(options: readonly Option[], ...names: string[]): boolean | undefined {
+  const last = options.findLast(({ name }) => names.includes(name))
+  return last && /^(1|t)/i.test(last.value ?? 'true')
 }
 
 export const hasFlag = (options: readonly Option[], ...names: string[]): boolean =>
-  options.some(({ name, value = 'true' }) => names.includes(name) && /^(1|t)/i.test(value))
+  flagOf(options, ...names) === true
+
+export const hasAnyFlag = (options: readonly Option[], ...names: string[]): boolean =>
+  names.some((name) => hasFlag(options, name))
 
 export const isDryRun = ({ globals, options }: Invocation): boolean =>
   hasFlag([...globals, ...options], 'dry-run')
@@ -57,6 +95,9 @@ export const valuesOf = (options: readonly Option[], wanted: string): string[] =
 
 export const withoutOptions = (options: readonly Option[], ...names: string[]): Option[] =>
   options.filter(({ name }) => !names.includes(name))
+
+export const onlyOptions = (options: readonly Option[], ...names: string[]): Option[] =>
+  options.filter(({ name }) => names.includes(name))
 
 export const toWords = (options: readonly Option[]): string[] =>
   options.map(

@@ -6,10 +6,13 @@ import {
   findUnmetDependencies,
   startableServices,
   type UnmetDependency,
-} from '../core/plan/placement.ts'
+} from '../core/plan/dependencies.ts'
 import { withDependencies } from '../core/plan/project.ts'
+import { pinnedHostOf } from '../core/plan/stack.ts'
+import { formatHost } from '../core/plan/whereabouts.ts'
 import { valuesOf } from './arguments.ts'
-import { printNotice, type Session } from './session.ts'
+import type { Findings } from './findings.ts'
+import { formatCommand, printNotice } from './notice.ts'
 
 /** How long the operator has to start a dependency. As in Compose, one that is starting may take any time. */
 const idleSecondsMax = 60
@@ -20,21 +23,21 @@ const pollMs = 250
  * not wait to `startEarly`, because the other host may be waiting for them.
  */
 export async function awaitDependencies(
-  session: Session,
+  found: Findings,
   services: readonly string[],
   startEarly: (services: readonly string[]) => Promise<void>,
 ): Promise<readonly string[]> {
-  const { project, invocation } = session.found
+  const { project, invocation, readPlacements } = found
   const timeoutSeconds = Number(valuesOf(invocation.options, 'wait-timeout').at(-1))
   const inSeconds = (seconds: number) => performance.now() + 1_000 * seconds
   let deadline = inSeconds(timeoutSeconds || idleSecondsMax)
   let waiting = services
   const announced = new Set<string>()
-  for (let { placements } = session.found.survey; ; placements = await session.placements()) {
+  for (let { placements } = found; ; placements = await readPlacements()) {
     const unmet = findUnmetDependencies(project, waiting, placements)
     if (unmet.length === 0) return waiting
     const failed = unmet.filter(({ outlook }) => outlook === 'failed')
-    if (failed.length > 0) throw giveUp(session, failed)
+    if (failed.length > 0) throw giveUp(found, failed)
     const startable = startableServices(project, waiting, unmet)
     const upstream = withDependencies(project, {
       names: unmet.map(({ service }) => service),
@@ -43,7 +46,10 @@ export async function awaitDependencies(
     const isProgressing =
       startable.length > 0 ||
       unmet.some(({ outlook }) => outlook === 'progressing') ||
-      placements.some(({ service, state }) => state === 'starting' && upstream.includes(service))
+      placements.some(
+        ({ service, state, agentDown }) =>
+          state === 'starting' && !agentDown && upstream.includes(service),
+      )
     if (startable.length > 0) await startEarly(startable)
     waiting = waiting.filter((name) => !startable.includes(name))
     if (isProgressing && !timeoutSeconds) deadline = inSeconds(idleSecondsMax)
@@ -52,7 +58,7 @@ export async function awaitDependencies(
       if (!announced.has(text)) printNotice(text)
       announced.add(text)
     }
-    if (performance.now() > deadline) throw giveUp(session, unmet)
+    if (performance.now() > deadline) throw giveUp(found, unmet)
     await sleep(pollMs)
   }
 }
@@ -64,16 +70,21 @@ const goals = {
 }
 
 const describeWait = ({ service, placement, condition }: UnmetDependency): string =>
-  `waiting for ${service} to ${goals[condition]} on ${placement?.nodeName ?? 'another host'}`
+  `waiting for ${service} to ${goals[condition]} on ${placement ? formatHost(placement) : 'another host'}`
 
-function giveUp(session: Session, unmet: readonly UnmetDependency[]): CommandError {
-  const parts = Array.from(
-    Map.groupBy(unmet, ({ placement }) => placement?.nodeName),
-    ([node, all]) => {
-      const command = session.commandToStart([...new Set(all.map(({ service }) => service))])
-      return `${all.slice(0, 1).map(describeCause)}: on ${node ?? 'the host of your choice'}, run ${command}`
-    },
-  )
+function giveUp(
+  { project, invocation }: Findings,
+  unmet: readonly UnmetDependency[],
+): CommandError {
+  const hostOf = ({ placement, service }: UnmetDependency) =>
+    placement?.nodeName ?? pinnedHostOf(project.services.get(service) ?? {})
+  const parts = Array.from(Map.groupBy(unmet, hostOf), ([host, all]) => {
+    const services = [...new Set(all.map(({ service }) => service))]
+    const fix = all[0]?.placement?.agentDown
+      ? `bring ${host} back, or add --no-deps`
+      : `on ${host ?? 'the host of your choice'}, run ${formatCommand(invocation, 'up', '-d', ...services)}`
+    return `${all.slice(0, 1).map(describeCause)}: ${fix}`
+  })
   return new CommandError('dependency-not-ready', parts.join('; '))
 }
 
@@ -86,5 +97,7 @@ function describeCause({ dependent, service, placement, outlook }: UnmetDependen
     ['completed', 'which has exited'],
     ['running', outlook === 'failed' ? 'which has no health check' : 'which is still running'],
   ])
-  return `${dependent} needs ${service}, ${texts.get(placement?.state) ?? `which is ${placement?.state}`}`
+  const { state, agentDown } = placement ?? {}
+  const cause = agentDown && state !== 'host-down' ? "whose host's agent is down" : texts.get(state)
+  return `${dependent} needs ${service}, ${cause ?? `which is ${state}`}`
 }

@@ -3,20 +3,19 @@
 import { buffer } from 'node:stream/consumers'
 import type { CliFeatures } from '../../../cli/feature.ts'
 import { CommandError, exitCode } from '../../../cli/session.ts'
-import { hasLastingData } from '../core/plan/limits.ts'
-import { parseProject } from '../core/plan/project.ts'
+import { assignedServices } from '../core/plan/placement.ts'
 import { AgentCalls } from './agent-calls.ts'
 import {
-  hasFlag,
+  hasAnyFlag,
   type Invocation,
-  isDryRun,
   parseInvocation,
-  toWords,
   valuesOf,
   withoutOptions,
 } from './arguments.ts'
 import { ComposeExit, DockerCompose } from './docker-compose.ts'
-import { findDefaultFiles } from './load-project.ts'
+import { type CommandContext, gatherFindings } from './findings.ts'
+import { loadProject } from './load-project.ts'
+import { forget, passThrough, worksByName } from './pass-through.ts'
 import { runWithOverride } from './run-with-override.ts'
 
 const commandsWithOverride = ['up', 'create', 'start', 'restart', 'run', 'scale', 'watch', 'config']
@@ -41,52 +40,38 @@ async function dispatch(args: readonly string[], features: CliFeatures): Promise
   const invocation = parseInvocation(args)
   const { globals, command, options } = invocation
   const input = valuesOf(globals, 'file').includes('-') ? await buffer(process.stdin) : undefined
-  const compose = new DockerCompose(input)
-  const agent = new AgentCalls(features)
+  const context = { invocation, compose: new DockerCompose(input), agent: new AgentCalls(features) }
   if (command === 'forget' && withoutOptions(options, 'dry-run').length > 0)
     throw new CommandError(
       'usage',
       'forget has no options: write starling compose forget [SERVICE...]',
     )
-  if (hasFlag([...globals, ...options], 'help', 'h')) return compose.run(args)
-  if (needsOverride(invocation)) return runWithOverride({ invocation, compose, agent })
-  if (command !== 'forget') await compose.run(args)
-  const change = !isDryRun(invocation) && (await findServicesToForget(compose, invocation))
-  if (change) await agent.assign(change)
+  if (command === 'forget') return forget(context)
+  // Compose prints its help, or says what is missing.
+  if (invocation.isCutShort || hasAnyFlag([...globals, ...options], 'help', 'h'))
+    return context.compose.run({ words: args })
+  if (!needsOverride(invocation)) return passThrough(context, args)
+  if (command === 'start' || command === 'restart') return startAgain(context, args)
+  return runWithOverride(await gatherFindings(context, loadProject(context.compose, invocation)))
 }
 
-function needsOverride({ globals, command, options, operands }: Invocation): boolean {
-  if (command === 'config') return !hasFlag(options, ...listingFlags)
+function needsOverride({ command, options, operands }: Invocation): boolean {
+  if (command === 'config') return !hasAnyFlag(options, ...listingFlags)
   if (command === 'run' || command === 'scale') return operands.length > 0
-  // These two also work without a file, from the project's name.
-  if (
-    (command === 'start' || command === 'restart') &&
-    globals.length > 0 &&
-    withoutOptions(globals, 'project-name').length === 0
-  )
-    return findDefaultFiles(process.cwd()).length > 0
   return commandsWithOverride.includes(command)
 }
 
-/** While the data is still on this host, no other host may take its services for new. */
-async function findServicesToForget(
-  compose: DockerCompose,
-  { globals, command, options, operands }: Invocation,
-): Promise<{ project: string; remove: readonly string[] } | undefined> {
-  const read = () =>
-    compose.capture([...toWords(globals), 'config', '--format=json']).then(parseProject)
-  if (command === 'forget' || (command === 'down' && operands.length > 0))
-    return {
-      project:
-        valuesOf(globals, 'project-name').at(-1) ||
-        process.env.COMPOSE_PROJECT_NAME ||
-        (await read()).name,
-      remove: operands.length > 0 ? operands : ['*'],
-    }
-  if (command !== 'down' || !hasFlag(options, 'volumes', 'v')) return undefined
-  // Without its file, a project's data is unknown.
-  const project = await read().catch(() => undefined)
-  return project && !hasLastingData(project)
-    ? { project: project.name, remove: [...project.services.keys()] }
-    : undefined
+/** `start` and `restart` also work from a project's name, without a file or beside the file of another project. */
+async function startAgain(context: CommandContext, args: readonly string[]): Promise<void> {
+  const { invocation, compose, agent } = context
+  const found = await gatherFindings(context, loadProject(compose, invocation)).catch((thrown) => {
+    if (!(thrown instanceof ComposeExit) || compose.interruption.aborted) throw thrown
+  })
+  const isOtherFile =
+    worksByName(context) &&
+    assignedServices(found?.placements ?? []).some((name) => !found?.project.services.has(name))
+  if (found && !isOtherFile) return runWithOverride(found)
+  const missing = await agent.findMissingPermission()
+  if (missing) throw new CommandError('unreachable', missing)
+  return passThrough(context, args)
 }

@@ -1,69 +1,78 @@
-/** Completes each container that Compose creates, and has the agent write its files. */
+/** Completes each container that Compose creates, and declares it to the agent before Compose can start it. */
 
-import { randomBytes } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import {
-  isConfined,
-  macPrefixByKind,
-  networksLabelKey,
-  parseDeclaration,
-} from '../../../core/addresses/declared-networks.ts'
+import { fixedMacOf, networksLabelKey } from '../../../core/addresses/declared-networks.ts'
+import { pickStarlingLabels } from '../../../core/addresses/workload.ts'
 import { coalesceRuns } from '../../../ports/coalesce-runs.ts'
+import { createDockerClient } from '../../docker/docker-client.ts'
 import { composeLabelKey } from '../../docker/workload.ts'
 import {
   type ContainerDefinition,
   completeDefinition,
   completeEndpoint,
   type Endpoint,
+  mountTargetsIn,
   type NewContainer,
 } from '../core/plan/container.ts'
-import { mountedFilesOf } from '../core/plan/mounts.ts'
+import { mountedFilesOf, mountTargets } from '../core/plan/mounts.ts'
 import type { Plan, PlannedMember } from '../core/plan/networks.ts'
-import type { ListedContainer } from '../list-containers.ts'
+import { composeLabelOf, listedDeclarationOf, mountedNamesOf } from '../list-containers.ts'
 import { mountedFileName } from '../mounted-files.ts'
-import type { MountedFileInfo } from '../proto/starling.ts'
-import type { AgentCalls } from './agent-calls.ts'
+import type { AssignComposeRequest } from '../proto/starling.ts'
+import type { DockerFacts } from './docker-host.ts'
 import type { ProxyHooks } from './docker-proxy.ts'
+
+/** What the agent must learn about some containers. */
+export type Declarations = Pick<AssignComposeRequest, 'add' | 'containers' | 'mounts'>
 
 export interface ContainerHooksDeps {
   readonly plan: Plan
-  readonly agent: AgentCalls
+  readonly docker: Pick<DockerFacts, 'containers' | 'dockerSocket'>
   /** The host's path of the agent's state directory. */
   readonly directory: string
-  /** The containers that Docker had before this command. */
-  readonly containers: readonly ListedContainer[]
+  readonly overridePath: string
   /** The services that may have containers here. */
   readonly services: readonly string[]
-  /** Runs once, before the first creation. */
-  confirm(): Promise<void>
+  declare(declarations: Declarations): Promise<void>
 }
 
+/** Version 0.4.0 drew MAC addresses that begin like this. A service keeps it, and with it its address. */
+const formerMacPrefix = '06:53:'
+
 export class ContainerHooks implements ProxyHooks {
-  hasCreated = false
   readonly #deps: ContainerHooksDeps
   readonly #byId = new Map<string, NewContainer>()
-  readonly #usedMacs: Set<string | undefined>
-  readonly #unwritten = new Map<string, MountedFileInfo>()
-  #confirmation: Promise<void> | undefined
+  readonly #undeclared: Declarations[] = []
 
   constructor(deps: ContainerHooksDeps) {
     this.#deps = deps
-    this.#usedMacs = new Set(deps.containers.map((each) => declarationOf(each)?.mac))
   }
 
-  /** Returns the files of the existing containers, in case the agent has lost its state. */
-  existingFiles(): MountedFileInfo[] {
-    return this.#deps.containers.flatMap((container) => {
-      const { member, number } = this.#identify(container.Labels)
-      const declaration = declarationOf(container)
+  /** Declares the existing containers, in case the agent has lost its state or is of a newer version than they are. */
+  existingDeclarations(): Omit<Declarations, 'add'> {
+    const { plan, docker } = this.#deps
+    const all = docker.containers.flatMap((container): Declarations[] => {
+      const member = this.#memberOf(composeLabelOf(container, 'service'))
+      const declaration = listedDeclarationOf(container)
       if (!member || !declaration?.hasLocalAliases) return []
-      const files = mountedFilesOf(this.#deps.plan, member, {
-        id: container.Id,
-        mac: declaration.mac,
-        number,
-      })
-      return files.map((file) => ({ ...file, keep: true }))
+      const { Id: id, Names, Labels } = container
+      const mac = fixedMacOf(declaration)
+      const prefix = `compose-${plan.project.name}.`
+      const mounts = mountedFilesOf(plan, member, { id, mac }).flatMap((file) =>
+        mountedNamesOf(container)
+          .filter((name) => name.startsWith(prefix) && name.endsWith(`.${file.kind}`))
+          .map((name) => name.slice(prefix.length, -file.kind.length - 1))
+          .map((service) => ({ ...file, service, keep: true })),
+      )
+      // Docker's listing does not tell the operator's other labels from the image's.
+      const labels = [`${networksLabelKey}=${Labels?.[networksLabelKey]}`]
+      const declared = { id, name: Names[0]?.slice(1) ?? '', service: member.name, labels }
+      const containers = mac ? [{ ...declared, mac, oneOff: false, keep: true }] : []
+      return [{ add: [], containers, mounts }]
     })
+    const { containers, mounts } = joinDeclarations(all)
+    return { containers, mounts }
   }
 
   async create(
@@ -71,40 +80,54 @@ export class ContainerHooks implements ProxyHooks {
     body: unknown,
     send: (body: unknown) => Promise<string | undefined>,
   ): Promise<void> {
-    const { plan, directory, services, confirm } = this.#deps
-    const definition = body as ContainerDefinition
-    const { member, number } = this.#identify(definition.Labels)
-    if (member && !services.includes(member.name))
+    const { plan, services } = this.#deps
+    const definition = this.#withoutOverridePath(body as ContainerDefinition)
+    const [project, service = '', oneOff] = ['project', 'service', 'oneoff'].map((key) =>
+      composeLabelOf(definition, key),
+    )
+    if (project === undefined) return void (await send(definition))
+    if (project !== plan.project.name || (service !== '' && !services.includes(service)))
       throw new Error(
-        `${member.name} is not a service of this host: if the file has changed, run the command again`,
+        `${service} of ${project} is not a service of this host: if the file has changed, run the command again`,
       )
-    this.#confirmation ??= confirm()
-    await this.#confirmation
-    if (!member || !definition.NetworkingConfig?.EndpointsConfig) {
-      if (await send(definition)) this.hasCreated = true
-      return
+    const member = definition.NetworkingConfig?.EndpointsConfig
+      ? this.#memberOf(service)
+      : undefined
+    const add = oneOff === 'False' ? [service] : []
+    if (!member) {
+      const id = await send(definition)
+      return id ? this.#declare(id, { add, containers: [], mounts: [] }) : undefined
     }
-    const mayMark =
-      definition.HostConfig.NetworkMode === plan.host.network && !member.service.mac_address
-    const mac = mayMark ? this.#drawMac(member) : undefined
-    const filesOf = (id: string) => mountedFilesOf(plan, member, { id, mac, number })
-    const pathOf = (file: Omit<MountedFileInfo, 'keep'>) =>
-      join(directory, mountedFileName({ ...file, project: plan.project.name }))
-    const container = {
+    const number = oneOff === 'False' ? composeLabelOf(definition, 'container-number') : undefined
+    const hasEndpointMacs = !/^\/v1\.4[0-3]\//.test(url.pathname)
+    const mac = this.#macOf(definition, { service, number, hasEndpointMacs })
+    const owner = [service, number ?? 'run', randomBytes(4).toString('hex')].join('.')
+    const filesOf = (id: string) =>
+      mountedFilesOf(plan, member, { id, mac })
+        .filter(({ kind }) => !mountTargetsIn(definition).includes(mountTargets[kind]))
+        .map((file) => ({ ...file, service: owner, keep: false }))
+    const container: NewContainer = {
       member,
       mac,
       // A replacement has the old container's id before its name, until that one is gone.
       name: url.searchParams.get('name')?.replace(/^[0-9a-f]{12}_/, '') ?? '',
       isOneOff: number === undefined,
-      hasEndpointMacs: !/^\/v1\.4[0-3]\//.test(url.pathname),
-      files: filesOf('').map((file) => ({ ...file, path: pathOf(file) })),
+      hasEndpointMacs,
+      files: filesOf('').map((file) => ({
+        ...file,
+        path: join(this.#deps.directory, mountedFileName({ ...file, project })),
+      })),
     }
-    const id = await send(completeDefinition(plan, container, definition))
+    const completed = completeDefinition(plan, container, definition)
+    const id = await send(completed)
     if (!id) return
-    this.hasCreated = true
     this.#byId.set(id, container)
-    for (const file of filesOf(id)) this.#unwritten.set(pathOf(file), { ...file, keep: false })
-    await this.#writeFiles()
+    const labels = pickStarlingLabels(Object.entries(completed.Labels ?? {})).map((label) =>
+      label.join('='),
+    )
+    const declared = { id, name: container.name, service, labels, oneOff: container.isOneOff }
+    const containers = mac ? [{ ...declared, mac, keep: false }] : []
+    await this.#declare(id, { add, containers, mounts: filesOf(id) })
   }
 
   connect(network: string, body: unknown): unknown {
@@ -121,36 +144,62 @@ export class ContainerHooks implements ProxyHooks {
       : body
   }
 
-  readonly #writeFiles = coalesceRuns(() => {
-    const mounts = [...this.#unwritten.values()]
-    this.#unwritten.clear()
-    return this.#deps.agent.assign({ project: this.#deps.plan.project.name, mounts })
-  })
-
-  /** A one-off container has no number. */
-  #identify(labels: ContainerDefinition['Labels']): {
-    member: PlannedMember | undefined
-    number: string | undefined
-  } {
-    const { project, members } = this.#deps.plan
-    const valueOfLabel = (key: string) => labels?.[composeLabelKey(key)]
-    return {
-      member:
-        valueOfLabel('project') === project.name
-          ? members.find(({ name }) => name === valueOfLabel('service'))
-          : undefined,
-      number: valueOfLabel('oneoff') === 'False' ? valueOfLabel('container-number') : undefined,
+  /** A container that the agent does not know would start without its files, so it goes again. */
+  async #declare(id: string, declarations: Declarations): Promise<void> {
+    this.#undeclared.push(declarations)
+    try {
+      await this.#declareAll()
+    } catch (thrown) {
+      const engine = createDockerClient(`unix://${this.#deps.docker.dockerSocket}`)
+      await engine.call('DELETE', `/containers/${id}`)
+      throw thrown
     }
   }
 
-  #drawMac(member: PlannedMember): string {
-    const prefix = macPrefixByKind[isConfined(member.declaration) ? 'internal' : 'member']
-    const mac = prefix + randomBytes(3).toString('hex').replace(/../g, ':$&')
-    if (this.#usedMacs.has(mac)) return this.#drawMac(member)
-    this.#usedMacs.add(mac)
-    return mac
+  readonly #declareAll = coalesceRuns(() =>
+    this.#deps.declare(joinDeclarations(this.#undeclared.splice(0))),
+  )
+
+  #memberOf(service: string | undefined): PlannedMember | undefined {
+    return this.#deps.plan.members.find(({ name }) => name === service)
+  }
+
+  /** The agent gives a MAC address its former address, so a service's number always gets the same one. */
+  #macOf(
+    { MacAddress, HostConfig, NetworkingConfig }: ContainerDefinition,
+    container: { service: string; number: string | undefined; hasEndpointMacs: boolean },
+  ): string | undefined {
+    const { project, host } = this.#deps.plan
+    const { service, number, hasEndpointMacs } = container
+    const isPrimary = HostConfig.NetworkMode === host.network
+    if (!isPrimary && !hasEndpointMacs) return undefined
+    const others = this.#deps.docker.containers.filter(
+      (each) => composeLabelOf(each, 'service') === service,
+    )
+    const written =
+      NetworkingConfig?.EndpointsConfig?.[host.network]?.MacAddress || (isPrimary && MacAddress)
+    // Two containers with one MAC address would also get one address.
+    const isTaken = number === undefined && others.some(({ State }) => State === 'running')
+    if (written && !isTaken) return written.toLowerCase()
+    const former = others
+      .filter((each) => number && composeLabelOf(each, 'container-number') === number)
+      .map((each) => fixedMacOf(listedDeclarationOf(each)))
+      .find((mac) => mac?.startsWith(formerMacPrefix))
+    const identity = [host.node, project.name, service, number ?? randomBytes(8).toString('hex')]
+    const digest = createHash('sha256').update(identity.join(' ')).digest('hex')
+    return former ?? `0a${digest.slice(0, 10).replace(/../g, ':$&')}`
+  }
+
+  /** `docker compose ls` and other tools find a project's files by this label, and the override is gone by then. */
+  #withoutOverridePath(definition: ContainerDefinition): ContainerDefinition {
+    const key = composeLabelKey('project.config_files')
+    const files = definition.Labels?.[key]?.replace(`,${this.#deps.overridePath}`, '')
+    return files ? { ...definition, Labels: { ...definition.Labels, [key]: files } } : definition
   }
 }
 
-const declarationOf = ({ Labels }: ListedContainer) =>
-  parseDeclaration(Labels?.[networksLabelKey] ?? '')
+const joinDeclarations = (all: readonly Declarations[]): Declarations => ({
+  add: all.flatMap(({ add }) => add),
+  containers: all.flatMap(({ containers }) => containers),
+  mounts: all.flatMap(({ mounts }) => mounts),
+})

@@ -5,10 +5,10 @@ import { once } from 'node:events'
 import { getCompileCacheDir } from 'node:module'
 import { constants } from 'node:os'
 import { text } from 'node:stream/consumers'
-import { isatty } from 'node:tty'
 import { CommandError } from '../../../cli/session.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import { readOwnContainerId } from '../../docker/dockerd.ts'
+import { isUnderNohup, SignalRelay } from './signal-relay.ts'
 
 /** Ends the command with an exit code. `message` is Compose's own, and is empty if Compose has printed it. */
 export class ComposeExit extends Error {
@@ -20,58 +20,68 @@ export class ComposeExit extends Error {
   }
 }
 
+export interface ComposeCall {
+  readonly words: readonly string[]
+  /** Variables to add to the operator's. */
+  readonly variables?: Readonly<Record<string, string>>
+  /** Takes the place of dockerd's socket. */
+  readonly socket?: string
+  /** Takes the place of a file that came on standard input. */
+  readonly input?: string
+}
+
 export class DockerCompose {
   readonly #input: Buffer | undefined
   readonly #children = new Set<ChildProcess>()
-  #signal: NodeJS.Signals | undefined
+  readonly #interruption = new AbortController()
 
   /** `input` is a file that came on standard input. Each run reads it again. */
   constructor(input: Buffer | undefined) {
     this.#input = input
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
-      process.on(signal, () => {
-        this.#signal = signal
-        // A terminal sends Ctrl-C to Compose too, and a second one would kill the containers.
-        if (signal === 'SIGINT' && [0, 1, 2].some(isatty)) return
+    new SignalRelay({
+      onSignal: (signal) => {
+        // Compose ends with the same code after both of the signals that it handles.
+        const code = exitCodeAfter(signal === 'SIGTERM' ? 'SIGINT' : signal)
+        if (!signal.startsWith('SIGUSR')) this.#interruption.abort(new ComposeExit(code))
+      },
+      relay: (signal) => {
         for (const child of this.#children) child.kill(signal)
-      })
+      },
+    })
   }
 
-  get isInterrupted(): boolean {
-    return this.#signal !== undefined
+  /** Its reason ends the command. */
+  get interruption(): AbortSignal {
+    return this.#interruption.signal
   }
 
-  throwIfInterrupted(): void {
-    if (this.#signal) throw new ComposeExit(exitCodeAfter(this.#signal))
-  }
-
-  /** `socket` takes the place of dockerd's. */
-  async run(words: readonly string[], socket?: string): Promise<void> {
-    const host = socket ? [`--host=unix://${socket}`] : []
-    const code = await this.#exitCodeOf(this.#spawn([...host, 'compose', ...words], 'inherit'))
+  async run(call: ComposeCall): Promise<void> {
+    const code = await this.#exitCodeOf(this.#spawn(call, ['inherit', 'inherit', 'inherit']))
     if (code !== 0) throw new ComposeExit(code)
   }
 
-  /** Returns the output. Warnings are dropped, because the next run repeats them. */
-  async capture(words: readonly string[]): Promise<string> {
-    const child = this.#spawn(['compose', ...words], 'pipe')
+  /** Returns the output. Warnings are usually dropped, because the next run repeats them. */
+  async capture(call: ComposeCall, warnings: 'dropped' | 'shown' = 'dropped'): Promise<string> {
+    const child = this.#spawn(call, ['pipe', 'pipe', warnings === 'shown' ? 'inherit' : 'pipe'])
     const [code, output, errors] = await Promise.all([
       this.#exitCodeOf(child),
       child.stdout ? text(child.stdout) : '',
       child.stderr ? text(child.stderr) : '',
     ])
-    if (code !== 0) throw new ComposeExit(code, errors)
+    if (code !== 0) throw this.interruption.reason ?? new ComposeExit(code, errors)
     return output
   }
 
-  #spawn(words: readonly string[], output: 'inherit' | 'pipe'): ChildProcess {
-    const input = this.#input || output === 'pipe' ? 'pipe' : 'inherit'
-    const child = spawn('docker', words, {
-      stdio: [input, output, output],
-      env: operatorsEnvironment(),
+  #spawn(call: ComposeCall, [stdin, ...outputs]: ('inherit' | 'pipe')[]): ChildProcess {
+    const { words, variables, socket, input = this.#input } = call
+    const host = socket ? [`--host=unix://${socket}`] : []
+    const all = [...(isUnderNohup ? ['docker'] : []), ...host, 'compose', ...words]
+    const child = spawn(isUnderNohup ? 'nohup' : 'docker', all, {
+      stdio: [input ? 'pipe' : stdin, ...outputs],
+      env: { ...operatorsEnvironment(), ...variables },
     })
     // Compose may end without reading the file.
-    child.stdin?.on('error', () => undefined).end(this.#input)
+    child.stdin?.on('error', () => undefined).end(input)
     return child
   }
 

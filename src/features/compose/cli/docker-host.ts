@@ -4,18 +4,25 @@ import { readFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { CommandError } from '../../../cli/session.ts'
-import { networksLabelKey, parseDeclaration } from '../../../core/addresses/declared-networks.ts'
 import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import { createDockerClient } from '../../docker/docker-client.ts'
 import { daemonJsonPath } from '../../docker/dockerd.ts'
-import { composeLabelKey } from '../../docker/workload.ts'
 import type { HostFacts } from '../core/plan/networks.ts'
-import { type ListedContainer, listContainers } from '../list-containers.ts'
+import { isChosenName } from '../core/search-domains.ts'
+import {
+  composeLabelOf,
+  type ListedContainer,
+  listContainers,
+  listedDeclarationOf,
+} from '../list-containers.ts'
 
 export interface DockerFacts extends Omit<HostFacts, 'node' | 'gateways' | 'internalNetworks'> {
   readonly dockerSocket: string
+  /** The project's containers. */
   readonly containers: readonly ListedContainer[]
+  /** The other containers on starling's network. */
+  readonly neighbours: readonly ListedContainer[]
 }
 
 interface ListedNetwork {
@@ -31,7 +38,7 @@ interface ListedNetwork {
 }
 
 /** Refuses a context, because Compose would then talk to another dockerd than the agent does. */
-async function findDockerSocket(): Promise<string> {
+export async function findDockerSocket(): Promise<string> {
   const { DOCKER_HOST, DOCKER_CONTEXT, DOCKER_CONFIG = join(homedir(), '.docker') } = process.env
   const { currentContext } = parseObjectOrEmpty(
     await readOrEmpty(join(DOCKER_CONFIG, 'config.json')),
@@ -61,15 +68,19 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
       'compose-refused',
       "Docker lacks starling's network: run starling docker network starling",
     )
+  const isOurs = (each: ListedContainer) => composeLabelOf(each, 'project') === project
   // The project's own members count, or a neighbour's leaving would recreate them.
-  const keepsItsNetworks = ({ Labels }: ListedContainer): boolean =>
-    (Labels?.[composeLabelKey('project')] === project) ===
-    (Labels?.[networksLabelKey] !== undefined)
+  const keepsItsNetworks = (each: ListedContainer): boolean =>
+    isOurs(each) === (listedDeclarationOf(each) !== undefined)
+  const neighbours = containers.filter(
+    (each) => !isOurs(each) && networksOf(each).includes(network),
+  )
   return {
     network,
     resolver,
     dockerSocket,
-    containers,
+    containers: containers.filter(isOurs),
+    neighbours,
     dockerVersion,
     hostGateways:
       asStrings(daemon['host-gateway-ips'] ?? [daemon['host-gateway-ip']]) ??
@@ -89,13 +100,11 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
         },
       ]),
     ),
-    foreignNames: containers
-      .filter(
-        (each) =>
-          each.Labels?.[composeLabelKey('project')] !== project &&
-          networksOf(each).includes(network),
-      )
-      .flatMap(chosenNamesOf),
+    foreignNames: neighbours.flatMap(chosenNamesOf),
+    formerViews: containers
+      .filter(isOurs)
+      .flatMap((each) => listedDeclarationOf(each) ?? [])
+      .filter(({ hasLocalAliases, hasNetworkDomain }) => hasLocalAliases && !hasNetworkDomain),
     sharedNetworks: containers.filter(keepsItsNetworks).flatMap(networksOf),
   }
 }
@@ -108,14 +117,11 @@ const networksOf = ({ NetworkSettings }: ListedContainer): string[] =>
   Object.keys(NetworkSettings.Networks ?? {})
 
 /** Docker answers a member's host name, and another container's service. Generated names collide with nothing. */
-function chosenNamesOf({ Names, Labels }: ListedContainer): string[] {
-  const declaration = parseDeclaration(Labels?.[networksLabelKey] ?? '')
-  const alias = declaration ? declaration.hostname : Labels?.[composeLabelKey('service')]
-  const names = Names.map((name) => name.slice(1)).concat(alias ?? [])
-  return names.filter(
-    (name) =>
-      /^[\w.-]+$/.test(name) && !name.startsWith(`${Labels?.[composeLabelKey('project')]}-`),
-  )
+function chosenNamesOf(container: ListedContainer): string[] {
+  const declaration = listedDeclarationOf(container)
+  const alias = declaration ? declaration.hostname : composeLabelOf(container, 'service')
+  const names = container.Names.map((name) => name.slice(1)).concat(alias ?? [])
+  return names.filter((name) => isChosenName(name, composeLabelOf(container, 'project')))
 }
 
 async function readDefaultResolver(daemon: JsonObject): Promise<HostFacts['resolver']> {

@@ -2,8 +2,7 @@
 
 import {
   declarationOf,
-  isConfined,
-  kindOfMac,
+  fixedMacOf,
   spanningNetworksOf,
 } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
@@ -16,8 +15,10 @@ import type {
 import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
+import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
+import type { Timer } from '../../../core/step/timer.ts'
 import { formatShortList } from '../../../core/text/format-list.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import {
@@ -38,13 +39,25 @@ import {
   type ComposeContainer,
   expectationFor,
   formatServiceLines,
-  isDetached,
   isRunning,
+  type Reservation,
 } from './local-services.ts'
+import {
+  type ClusterSources,
+  findDetached,
+  findDifferingFiles,
+  findHiddenNames,
+  findSeparateData,
+  findUnprotected,
+} from './problems.ts'
 import { resolveForMember } from './resolve.ts'
+import { namesInDocker } from './search-domains.ts'
 
 interface LocalState {
   readonly projects: readonly AssignedProject[]
+  readonly reservations: readonly Reservation[]
+  /** The MAC addresses of the containers that `starling compose` has declared. */
+  readonly declaredMacs: ReadonlySet<string>
   /** Undefined while Docker does not answer, as while it starts the containers after a boot. */
   readonly containers: readonly ComposeContainer[] | undefined
   readonly expectedWithoutDocker: ContainerKind
@@ -68,6 +81,9 @@ declare module '../../../core/vocabulary/view.ts' {
   }
 }
 
+/** Comparing with the other hosts' lists can wait, and those may change many times a second. */
+const compareDelayMs = 1_000
+
 export type ComposeView = Omit<Compose, keyof FeatureStateMachine>
 
 export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
@@ -79,7 +95,14 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   readonly #base: Base
   readonly #list: PublishedContainerList
   readonly #directory: Directory
-  #local: LocalState = { projects: [], containers: undefined, expectedWithoutDocker: 'plain' }
+  readonly #compareTimer: Timer
+  #local: LocalState = {
+    projects: [],
+    reservations: [],
+    declaredMacs: new Set(),
+    containers: undefined,
+    expectedWithoutDocker: 'plain',
+  }
   #serviceLines: readonly string[]
   #publishedContainers: readonly ContainerLeases[] | undefined
 
@@ -87,6 +110,8 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     this.#context = context
     this.#base = base
     this.#directory = new Directory(base)
+    this.#compareTimer = context.createTimer('compose', () => this.#compareWithOtherHosts())
+    base.ipam.setReturnExpectation(({ mac }) => this.#local.declaredMacs.has(mac))
     this.#list = base.lists.openOwnList(composeListDefinition)
     // Other nodes tell by the list that this agent knows declared networks.
     this.#list.isPublishedWhenEmpty = true
@@ -97,12 +122,9 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     })
   }
 
-  expectedKindOf({ mac }: Pick<Lease, 'mac'>): ContainerKind {
+  expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind {
     const { containers, expectedWithoutDocker } = this.#local
-    return (
-      kindOfMac(mac) ??
-      (containers ? expectationFor(this.startableMembers()) : expectedWithoutDocker)
-    )
+    return containers ? expectationFor(this.startableMembers(lease)) : expectedWithoutDocker
   }
 
   /** True once the services of this host and of all others are known. */
@@ -120,34 +142,51 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     })
   }
 
-  /** Returns the members to which a new lease may belong. */
-  startableMembers(): ComposeContainer[] {
-    const members = this.#local.containers?.filter(({ declaration }) => declaration) ?? []
+  /** Returns the members to which a lease without a description may belong. */
+  startableMembers({ mac }: Pick<Lease, 'mac'>): ComposeContainer[] {
+    const members = (this.#local.containers ?? []).filter(
+      ({ declaration }) => declaration && (fixedMacOf(declaration) ?? mac) === mac,
+    )
     if (members.length === 0) return []
     const described = new Set(this.#localMembers().map(({ shortId }) => shortId))
     return members.filter((each) => !isRunning(each) || !described.has(each.id.slice(0, 12)))
   }
 
-  placementsOf({
-    project,
-    service,
-  }: Record<'project' | 'service', string>): (Placement & { nodeName: string })[] {
-    const { featureViews, cluster } = this.#base
-    const listed = this.#directory.placementsOf({ project, service })
-    const states = new Map(listed.map(({ node, state }) => [node, state]))
-    for (const address of this.#directory.nonMembersNamed({ project, name: service })) {
-      const node = featureViews.names?.ownerOf(address)
-      if (node && (states.get(node) ?? 'plain') === 'plain') states.set(node, 'unknown')
-    }
-    return Array.from(states, ([node, state]) => ({
-      node,
-      state,
-      nodeName: cluster.records.nameOf(node),
+  /** Lists a project's services on all hosts. Only those in `services` are also looked for among non-members. */
+  placementsIn(
+    project: string,
+    services: readonly string[],
+  ): (Placement & { nodeName: string; agentDown: boolean })[] {
+    const { featureViews, cluster, liveness } = this.#base
+    const keyOf = ({ node, service }: Placement) => `${node} ${service}`
+    const all = new Map(this.#directory.placementsIn(project).map((each) => [keyOf(each), each]))
+    for (const service of services)
+      for (const address of this.#directory.nonMembersNamed({ project, name: service })) {
+        const node = featureViews.names?.ownerOf(address)
+        const found = node && { node, service, state: 'unknown', hasData: false }
+        if (found && (all.get(keyOf(found))?.state ?? 'plain') === 'plain')
+          all.set(keyOf(found), found)
+      }
+    return Array.from(all.values(), (placement) => ({
+      ...placement,
+      nodeName: cluster.records.nameOf(placement.node),
+      agentDown: isAgentOrHostDown(liveness.stateOf(placement.node)),
     }))
   }
 
-  isInternal(network: string): boolean {
-    return this.#directory.isInternal(network)
+  /** Says whether an external network is internal for a project, which reads this host's file and Docker afresh. */
+  isInternal(query: { network: string; project: string; isInDocker: boolean }): boolean {
+    return this.#directory
+      .definersOfInternal(query.network)
+      .some(
+        ({ node, project }) =>
+          node !== this.#context.config.self || (project !== query.project && !query.isInDocker),
+      )
+  }
+
+  foreignNamesFor(project: string): string[] {
+    const foreign = this.#dockerWorkloads().filter((each) => each.project !== project)
+    return [...new Set(foreign.flatMap(namesInDocker))]
   }
 
   /** Says why declared networks would protect nothing, and what helps. */
@@ -171,7 +210,8 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     if (
       !this.isComplete ||
       members.length === 0 ||
-      members.some((each) => mayBeServiceBackend(each))
+      members.some((each) => mayBeServiceBackend(each)) ||
+      new Set(members.map((each) => declarationOf(each)?.hasNetworkDomain)).size > 1
     )
       return false
     const declared = members
@@ -197,10 +237,12 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
 
   handle(event: FeatureEvent): void {
     if (event.type !== 'compose-state-read') return
-    const { projects, containers } = event
+    const { containers } = event
+    // The last project's problems must end with it.
+    if (this.#local.projects.length > 0) this.#compareTimer.dueIn(compareDelayMs)
     this.#local = event
     if (containers)
-      this.#serviceLines = formatServiceLines({ projects, containers }, this.#context.config.self)
+      this.#serviceLines = formatServiceLines({ ...event, containers }, this.#context.config.self)
     this.#publishedContainers = undefined
     this.#context.wake('leases')
   }
@@ -239,34 +281,41 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     )
   }
 
+  #dockerWorkloads(): Workload[] {
+    return fastFlatMap(this.#base.ipam.containers, ([{ attachment, workload }]) =>
+      workload && attachment.door === 'docker' ? [workload] : [],
+    )
+  }
+
   #announceChange(): void {
-    if (this.#local.projects.length > 0) this.#context.emitToFeatures({ type: 'members-changed' })
+    if (this.#local.projects.length === 0) return
+    this.#context.emitToFeatures({ type: 'members-changed' })
+    this.#compareTimer.dueIn(compareDelayMs)
   }
 
   #reportProblems(): void {
     const { projects, containers = [] } = this.#local
-    const detached = containers.filter((each) => isRunning(each) && isDetached(each, projects))
-    const unprotected = (this.#base.featureViews.isolate ? [] : this.#localMembers())
-      .filter((member) => {
-        const declaration = declarationOf(member)
-        const project = projects.find(({ name }) => name === member.project)
-        return project?.needsIsolation || (declaration && isConfined(declaration))
-      })
-      .map(({ project = '' }) => project)
+    const members = this.#localMembers()
     this.#context.reportProblems(
       'compose',
-      ...Array.from(
-        Map.groupBy(detached, ({ project }) => project),
-        ([project, all]) => ({
-          code: 'compose-detached' as const,
-          project,
-          services: [...new Set(all.map(({ service }) => service))].sort(),
-        }),
-      ),
-      unprotected.length > 0 && {
-        code: 'compose-unprotected',
-        projects: [...new Set(unprotected)].sort(),
-      },
+      ...findDetached({ projects, containers }),
+      ...(this.#base.featureViews.isolate ? [] : findUnprotected(projects, members)),
+      ...(members.length > 0 ? findHiddenNames(this.#dockerWorkloads()) : []),
+    )
+  }
+
+  #compareWithOtherHosts(): void {
+    const sources: ClusterSources = {
+      directory: this.#directory,
+      self: this.#context.config.self,
+      nameOf: (node) => this.#base.cluster.records.nameOf(node),
+    }
+    this.#context.reportProblems(
+      'compose/hosts',
+      ...this.#local.projects.flatMap((project) => [
+        ...findSeparateData(project, sources),
+        ...findDifferingFiles(project, sources),
+      ]),
     )
   }
 }

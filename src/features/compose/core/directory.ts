@@ -7,7 +7,7 @@ import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
 import { splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { internalWord, nameWord, serviceWord } from './list.ts'
+import { dataWord, fileWord, internalWord, nameWord, projectWord } from './list.ts'
 
 export interface Member {
   readonly project: string
@@ -17,7 +17,15 @@ export interface Member {
 
 export interface Placement {
   readonly node: NodeId
+  readonly service: string
   readonly state: string
+  readonly hasData: boolean
+}
+
+export interface PublishedFile {
+  readonly node: NodeId
+  /** The digest of each service's networks, by the digest of its name. */
+  readonly networks: ReadonlyMap<string, string>
 }
 
 const membersPerLookupMax = 128
@@ -52,15 +60,42 @@ export class Directory {
     return found.filter(({ text }) => this.#linesWith(text).next().done)
   }
 
-  placementsOf(service: Record<'project' | 'service', string>): Placement[] {
-    return Array.from(this.#linesWith(serviceWord(service)), ({ node, words: [, state = ''] }) => ({
-      node,
-      state: this.#isHostGone(node) ? 'host-down' : state,
-    }))
+  placementsIn(project: string): Placement[] {
+    const prefix = projectWord(project)
+    return [...this.#linesWith(prefix)].flatMap(({ node, words: [word = '', state = '', data] }) =>
+      word === fileWord(project)
+        ? []
+        : {
+            node,
+            service: word.slice(prefix.length),
+            state: this.#isHostGone(node) ? 'host-down' : state,
+            hasData: data === dataWord,
+          },
+    )
   }
 
-  isInternal(network: string): boolean {
-    return !this.#linesWith(internalWord(network)).next().done
+  /** Leaves out the hosts that are down. */
+  filesOf(project: string): PublishedFile[] {
+    return [...this.#linesWith(fileWord(project))].flatMap(({ node, words: [, digests = ''] }) => {
+      const pairs = digests.split(';').map((each) => each.split('=', 2) as [string, string])
+      return this.#isHostGone(node) ? [] : { node, networks: new Map(pairs) }
+    })
+  }
+
+  /**
+   * Finds who has made a network internal. A member may only have learned that from another project, so it counts only
+   * if its host publishes no file for it.
+   */
+  definersOfInternal(network: string): { node: NodeId; project: string }[] {
+    const hasFile = (node: NodeId, project: string) =>
+      this.index
+        .pagesContaining(fileWord(project))
+        .some((page) => this.index.pageById(page)?.node === node)
+    return [...this.#linesWith(internalWord(network))].flatMap(({ node, words }) => {
+      const [first = '', project = ''] = words
+      if (first.endsWith(':*')) return { node, project: first.slice(0, -':*'.length) }
+      return hasFile(node, project) ? [] : { node, project }
+    })
   }
 
   *#linesWith(word: string, turn = 0): Generator<{ node: NodeId; words: string[] }> {
@@ -80,5 +115,6 @@ export class Directory {
 }
 
 function searchKeysIn(text: string): string[] {
-  return text.split(/[ ,\n]/)
+  const projectWords = text.match(/^[^ :\n]*:(?=[^/\n]*$)/gm) ?? []
+  return text.split(/[ ,\n]/).concat(projectWords)
 }

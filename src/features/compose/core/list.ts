@@ -2,10 +2,13 @@
  * The list in which a node publishes its Compose services, and the names of its members. A member is a container with
  * declared networks.
  *
- *     shop:db healthy
+ *     shop:db healthy data
+ *     shop:* 1x3k9a=kq2m7c;9ze01b=77hd2e !shop_back
  *     10.48.0.2,fd00::2 shop !shop_back shop_back/db shop_back/shop-db-1 shop_back/4f1c0e6b2a9d
  *
- * A member's line has its addresses, its project, `!` for each internal network, and its names on each network.
+ * - A service's line has its state, and `data` if no other host should have a copy.
+ * - A file's line has a digest of each service's name and of its networks, and `!` for each internal network.
+ * - A member's line has its addresses, its project, `!` for each internal network, and its names on each network.
  */
 
 import { declarationOf, spanningNetworksOf } from '../../../core/addresses/declared-networks.ts'
@@ -13,6 +16,7 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import type { ContainerListDefinition } from '../../../core/lists/list-definition.ts'
 import { memoized } from '../../../core/step/memoized.ts'
+import { fnv1a } from '../../../core/text/fnv1a.ts'
 
 /** Agents that need a list inside the record do not read this one. */
 export const composeListDefinition: ContainerListDefinition = {
@@ -25,7 +29,16 @@ export const composeListDefinition: ContainerListDefinition = {
 const encode = (text: string): string => encodeURIComponent(text.toWellFormed())
 
 export const serviceWord = ({ project, service }: Record<'project' | 'service', string>): string =>
-  `${encode(project)}:${encode(service)}`
+  projectWord(project) + encode(service)
+
+/** Begins the lines of a project's services and of its file. */
+export const projectWord = (project: string): string => `${encode(project)}:`
+
+export const fileWord = (project: string): string => `${projectWord(project)}*`
+
+export const dataWord = 'data'
+
+export const digestOf = (text: string): string => (fnv1a(text) >>> 0).toString(36)
 
 export const nameWord = ({ network, name }: Record<'network' | 'name', string>): string =>
   `${encode(network)}/${encode(name.toLowerCase())}`
@@ -38,7 +51,7 @@ export const isServiceLine = (line: string): boolean => !line.includes('/')
 export const formatMemberLines = memoized((leases: ContainerLeases): string[] => {
   const [{ workload }] = leases
   const declaration = workload && declarationOf(workload)
-  if (!declaration) return []
+  if (!workload || !declaration?.networks.length) return []
   const words = spanningNetworksOf(declaration).flatMap(
     ({ name: network, aliases, isInternal }) => [
       ...(isInternal ? [internalWord(network)] : []),

@@ -2,11 +2,12 @@
 
 import { isConfined, type NetworkDeclaration } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerKind } from '../../offers.ts'
-import { serviceWord } from './list.ts'
+import { dataWord, digestOf, fileWord, internalWord, serviceWord } from './list.ts'
 
 /** From the least ready to the most. A service has the state of its least ready container. */
 const containerStates = [
   'failed',
+  'restarting',
   'unhealthy',
   'stopped',
   'starting',
@@ -24,20 +25,45 @@ export interface ComposeContainer {
   /** It may come from the image, and must not grant anything. */
   readonly declaration: NetworkDeclaration | undefined
   readonly state: ContainerState
+  /** True if it writes to a volume or a folder. */
+  readonly hasData: boolean
 }
 
 export interface AssignedProject {
   readonly name: string
-  /** The services that this host has been given. */
+  /** The services for which this host has had a container, and which it has not been told to forget. */
   readonly services: readonly string[]
   /** The services of the file that belong on starling's network, on whichever host. */
   readonly members: readonly string[]
   /** True if the file's networks keep services apart, or from the outside. */
   readonly needsIsolation: boolean
+  /** Absent until a command of this version has read the file. */
+  readonly file?: {
+    readonly services: readonly FileService[]
+    readonly internalNetworks: readonly string[]
+  }
 }
+
+export interface FileService {
+  readonly name: string
+  /** A digest of its networks. */
+  readonly networks: string
+  readonly hasData: boolean
+  readonly isGlobal: boolean
+}
+
+/** The services that a running command is about to create. */
+export interface Reservation {
+  readonly project: string
+  readonly services: readonly string[]
+  readonly state: 'tentative' | 'creating'
+}
+
+export const reservationLifetimeMs = 15_000
 
 export interface LocalServices {
   readonly projects: readonly AssignedProject[]
+  readonly reservations: readonly Reservation[]
   readonly containers: readonly ComposeContainer[]
 }
 
@@ -45,35 +71,55 @@ export interface LocalServices {
 export const saltPrefixOf = (node: string): string => node.slice(-8)
 
 export const isRunning = ({ state }: ComposeContainer): boolean =>
-  !['stopped', 'failed', 'completed'].includes(state)
+  !['stopped', 'failed', 'restarting', 'completed'].includes(state)
 
 /**
- * Lists the services that this host was given, and those that another tool has started from a printed file. Those that
- * plain Compose runs are `plain`, so that no other host takes them for new.
+ * Lists the services of this host, and those that another tool has started from a printed file. Those that plain
+ * Compose runs are `plain`, so that no other host takes them for new.
  */
 export function formatServiceLines(
-  { projects, containers }: LocalServices,
+  { projects, reservations, containers }: LocalServices,
   node: string,
 ): string[] {
   const lasting = containers.filter(({ isOneOff }) => !isOneOff)
-  const assigned = projects.flatMap(({ name, services }) =>
-    services.map((service) => ({ project: name, service })),
+  const byService = Map.groupBy(lasting, serviceWord)
+  const written = new Map(
+    projects.flatMap(({ name: project, file }) =>
+      (file?.services ?? []).map((each) => [serviceWord({ project, service: each.name }), each]),
+    ),
   )
+  const describe = (word: string): string => {
+    const all = byService.get(word) ?? []
+    const reachable = all.filter((container) => !isDetached(container, projects))
+    const state = containerStates.find((each) => reachable.some((one) => one.state === each))
+    const { hasData = false, isGlobal = false } = written.get(word) ?? {}
+    const isSingle = !isGlobal && (hasData || all.some((each) => each.hasData))
+    return [state ?? 'stopped', ...(isSingle ? [dataWord] : [])].join(' ')
+  }
+  const wordsOf = (project: string, services: readonly string[]) =>
+    services.map((service) => serviceWord({ project, service }))
   const printed = lasting.filter(({ declaration }) =>
     declaration?.salt?.startsWith(saltPrefixOf(node)),
   )
-  const reachable = Map.groupBy(
-    lasting.filter((container) => !isDetached(container, projects)),
-    serviceWord,
-  )
-  const ours = new Set([...assigned, ...printed].map(serviceWord))
-  return Array.from(new Set([...ours, ...lasting.filter(isRunning).map(serviceWord)]), (word) => {
-    if (!ours.has(word)) return `${word} plain`
-    const state = containerStates.find((each) =>
-      reachable.get(word)?.some((one) => one.state === each),
-    )
-    return `${word} ${state ?? 'stopped'}`
-  })
+  const ours = [
+    ...projects.flatMap(({ name, services }) => wordsOf(name, services)),
+    ...printed.map(serviceWord),
+  ]
+  // The last entry for a service wins.
+  const states = new Map([
+    ...lasting.filter(isRunning).map((each) => [serviceWord(each), 'plain'] as const),
+    ...reservations.flatMap(({ project, services, state }) =>
+      wordsOf(project, services).map((word) => [word, state] as const),
+    ),
+    ...Array.from(new Set(ours), (word) => [word, describe(word)] as const),
+  ])
+  return [...Array.from(states, (words) => words.join(' ')), ...projects.flatMap(formatFileLine)]
+}
+
+function formatFileLine({ name, file }: AssignedProject): string[] {
+  if (!file?.services.length) return []
+  const digests = file.services.map((each) => `${digestOf(each.name)}=${each.networks}`)
+  return [[fileWord(name), digests.join(';'), ...file.internalNetworks.map(internalWord)].join(' ')]
 }
 
 /** True if the container should be a member, but was created by plain Compose. */
@@ -87,11 +133,9 @@ export function isDetached(
   return !declaration && !isOneOff && services.includes(service) && members.includes(service)
 }
 
-/** Returns the strictest kind among the containers that their MAC address does not give away. */
+/** Returns the strictest kind among the containers. */
 export function expectationFor(containers: readonly ComposeContainer[]): ContainerKind {
-  const declarations = containers.flatMap(({ declaration }) =>
-    declaration && !declaration.mac ? declaration : [],
-  )
+  const declarations = containers.flatMap(({ declaration }) => declaration ?? [])
   if (declarations.some(isConfined)) return 'internal'
   return declarations.length > 0 ? 'member' : 'plain'
 }

@@ -4,11 +4,12 @@ import {
   type DeclaredNetwork,
   declarationOf,
   defaultNetworkOf,
+  isInternalOnly,
 } from '../../../core/addresses/declared-networks.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { DeclaredNetworksView, MemberNameQuery, ServicesView } from '../../offers.ts'
 import type { Directory } from './directory.ts'
-import { withoutSearchDomain } from './search-domains.ts'
+import { closingDomain, withoutSearchDomain } from './search-domains.ts'
 
 export interface NameSources {
   readonly directory: Directory
@@ -38,10 +39,20 @@ export function resolveForMember(
   const container = docker?.containerAt(client.address.text)
   const onNetworksAddedByHand = container?.resolve(name) ?? []
   if (onNetworksAddedByHand.length > 0) return onNetworksAddedByHand
-  // The search would go on to Docker, which knows every container of this host, or to a namesake on the LAN.
-  const mayGoAstray =
-    container?.hasNeighbour(name) || sources.siblings.some((each) => each.toLowerCase() === name)
-  return mayGoAstray ? 'missing' : undefined
+  // The search would go on to a namesake on the LAN.
+  if (sources.siblings.some((each) => each.toLowerCase() === name)) return 'missing'
+  return container?.hasNeighbour(name) && isLastChanceBeforeDocker(query, name)
+    ? 'missing'
+    : undefined
+}
+
+/** True if the client would next ask for the plain name, which Docker answers with any container of this host. */
+function isLastChanceBeforeDocker({ name: asked, client }: MemberNameQuery, name: string): boolean {
+  const declaration = declarationOf(client.workload ?? {})
+  if (!declaration || asked === name || declaration.maskedNames?.includes(name)) return false
+  // After a refusal, glibc skips the remaining search domains.
+  const isRefusedOutside = isInternalOnly(declaration) && !declaration.hasOwnDns
+  return isRefusedOutside || !declaration.hasNetworkDomain || asked.endsWith(closingDomain)
 }
 
 /** The first network that has the name answers. The result is empty if the name's hosts are down. */

@@ -1,31 +1,37 @@
 /**
- * The two search domains of a member.
+ * The search domains of a member.
  *
- * Docker answers `NAME.VIEW.here.starling.internal` from aliases, and so finds the containers of this host without the
- * agent. Only the agent answers `NAME.anywhere.here.starling.internal`. Members with the same networks and links have
- * the same view.
+ * Docker answers `NAME.NETWORK.here.starling.internal` from aliases, and so finds the containers of this host without
+ * the agent. Only the agent answers `NAME.anywhere.here.starling.internal`. After the host's own domains,
+ * `NAME.last.here.starling.internal` lets the agent end a search that Docker would answer with a stranger.
  */
 
-import type { NetworkDeclaration } from '../../../core/addresses/declared-networks.ts'
+import { declarationOf } from '../../../core/addresses/declared-networks.ts'
 import { clusterDomain } from '../../../core/addresses/dns-names.ts'
+import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 
 const parent = `here.${clusterDomain}`
 export const agentDomain = `anywhere.${parent}`
+export const closingDomain = `last.${parent}`
 
-export function localDomainOf(
-  project: string,
-  { networks, links = [] }: NetworkDeclaration,
-): string {
-  const view = [
-    project,
-    ...networks.map(({ name }) => name),
-    ...links.map((link) => link.join('=')),
-  ]
-  return `${(fnv1a(view.join(' ')) >>> 0).toString(16).padStart(8, '0')}.${parent}`
+/** `view` is the name of a network. For a container of version 0.4.0, it is all its networks and links. */
+export const localDomainOf = (project: string, ...view: string[]): string =>
+  `${(fnv1a([project, ...view].join(' ')) >>> 0).toString(16).padStart(8, '0')}.${parent}`
+
+/** Returns the names that Docker answers with this container for everyone on starling's network, but for generated ones. */
+export function namesInDocker(workload: Workload): string[] {
+  const { name, aliases = [], project } = workload
+  const declaration = declarationOf(workload)
+  return [name, ...(declaration ? [declaration.hostname] : aliases)].flatMap((each) =>
+    each && isChosenName(each, project) ? each : [],
+  )
 }
 
-const domainPattern = `(?:anywhere|[0-9a-f]{8})\\.${parent.replaceAll('.', '\\.')}`
+export const isChosenName = (name: string, project: string | undefined): boolean =>
+  /^[\w.-]+$/.test(name) && !['-', '_'].some((mark) => name.startsWith(`${project}${mark}`))
+
+const domainPattern = `(?:anywhere|last|[0-9a-f]{8})\\.${parent.replaceAll('.', '\\.')}`
 const suffixPattern = new RegExp(`\\.${domainPattern}$`)
 const searchLinePattern = new RegExp(`^search (${domainPattern}) (${domainPattern})`)
 

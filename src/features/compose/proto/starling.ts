@@ -13,6 +13,8 @@ export interface ComposeProjectRequest {
   readonly project: string
   readonly services: readonly string[]
   readonly networks: readonly string[]
+  readonly existingNetworks: readonly string[]
+  readonly allServices: boolean
 }
 
 export interface ComposeProjectResponse {
@@ -21,6 +23,7 @@ export interface ComposeProjectResponse {
   readonly unprotected: string
   readonly complete: boolean
   readonly directory: string
+  readonly foreignNames: readonly string[]
 }
 
 export interface PlacementInfo {
@@ -28,6 +31,9 @@ export interface PlacementInfo {
   readonly nodeName: string
   readonly own: boolean
   readonly state: string
+  readonly node: string
+  readonly hasData: boolean
+  readonly agentDown: boolean
 }
 
 export interface AssignComposeRequest {
@@ -36,11 +42,39 @@ export interface AssignComposeRequest {
   readonly remove: readonly string[]
   readonly file: ComposeFileInfo | null
   readonly mounts: readonly MountedFileInfo[]
+  readonly containers: readonly DeclaredContainerInfo[]
+  readonly reservation: ReservationInfo | null
+  readonly sweep: boolean
+}
+
+export interface ReservationInfo {
+  readonly id: string
+  readonly services: readonly string[]
+  readonly tentative: boolean
+}
+
+export interface DeclaredContainerInfo {
+  readonly id: string
+  readonly name: string
+  readonly service: string
+  readonly mac: string
+  readonly oneOff: boolean
+  readonly labels: readonly string[]
+  readonly keep: boolean
 }
 
 export interface ComposeFileInfo {
   readonly members: readonly string[]
   readonly needsIsolation: boolean
+  readonly services: readonly FileServiceInfo[]
+  readonly internalNetworks: readonly string[]
+}
+
+export interface FileServiceInfo {
+  readonly name: string
+  readonly networks: string
+  readonly hasData: boolean
+  readonly isGlobal: boolean
 }
 
 export interface MountedFileInfo {

@@ -2,71 +2,26 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { parse } from 'yaml'
 import { fillHostsFile } from '../../../../src/features/compose/core/hosts-file.ts'
 import {
+  dockerWarnings,
   findMissingCompanion,
   findProtection,
   warningsAbout,
 } from '../../../../src/features/compose/core/plan/limits.ts'
 import { formatHosts, formatResolvConf } from '../../../../src/features/compose/core/plan/mounts.ts'
 import {
-  type HostFacts,
-  planNetworks,
-} from '../../../../src/features/compose/core/plan/networks.ts'
-import { formatOverride } from '../../../../src/features/compose/core/plan/override.ts'
+  formatOverride,
+  isSameProject,
+} from '../../../../src/features/compose/core/plan/override.ts'
 import {
-  defaultServices,
-  findUnmetDependencies,
-  startableServices,
-} from '../../../../src/features/compose/core/plan/placement.ts'
-import type {
-  Dependency,
-  Network,
-  Service,
-} from '../../../../src/features/compose/core/plan/project.ts'
+  fillInLinks,
+  placeholderLink,
+} from '../../../../src/features/compose/core/plan/printed-links.ts'
+import { parseProject, type Service } from '../../../../src/features/compose/core/plan/project.ts'
 import { reorderSearchLine } from '../../../../src/features/compose/core/search-domains.ts'
-
-function planOf(
-  services: Record<string, Service>,
-  networks: Record<string, Partial<Network>> = {},
-  host: Partial<HostFacts> = {},
-) {
-  const project = {
-    name: 'shop',
-    services: new Map(
-      Object.entries(services).map(([name, each]) => [
-        name,
-        { networks: { default: null }, ...each },
-      ]),
-    ),
-    networks: new Map(
-      Object.entries({ default: {}, ...networks }).map(([key, each]) => [
-        key,
-        { name: `shop_${key}`, ...each },
-      ]),
-    ),
-  }
-  return planNetworks(project, {
-    node: 'node',
-    dockerVersion: '28.5.2',
-    hostGateways: ['172.17.0.1'],
-    network: 'starling',
-    gateways: ['10.48.0.1'],
-    dockerNetworks: new Map(),
-    sharedNetworks: [],
-    internalNetworks: [],
-    foreignNames: [],
-    resolver: { dns: [], dns_search: ['lan'], dns_opt: [] },
-    ...host,
-  })
-}
-
-const placed = (service: string, state: string, own = false) => ({
-  service,
-  state,
-  own,
-  nodeName: own ? 'h1' : 'h2',
-})
+import { planOf } from './plans.ts'
 
 test("a network stays with Docker only if something needs it there, and starling's own joins no projects", () => {
   const networks = {
@@ -160,11 +115,11 @@ test('an internal service keeps only the resolvers that it can reach', () => {
 test('ndots goes into our resolv.conf, and stays hidden from Docker', () => {
   const plan = planOf({ web: { dns_opt: ['ndots:3'] } })
   assert.match(
-    formatOverride(plan, { here: ['web'], isPrinted: false }),
+    formatOverride(plan, { here: ['web'], links: [] }),
     /dns_opt: !override \["attempts:2"]/,
   )
   const text = formatResolvConf(plan, plan.members[0] ?? assert.fail())
-  assert.match(text, /^search anywhere\S+ \S+ lan\n.*\noptions ndots:3\n$/)
+  assert.match(text, /^search anywhere\S+ \S+ lan last\S+\n.*\noptions ndots:3\n$/)
   assert.equal(reorderSearchLine(text, 'agent-first'), undefined)
   assert.equal(reorderSearchLine(text, 'local-first')?.length, text.indexOf(' lan'))
 })
@@ -188,56 +143,72 @@ test("a hosts file follows its container's address, and keeps what the container
   )
 })
 
-test('only the first up without names takes the services that no host has', () => {
-  const all = ['db', 'web', 'job']
-  assert.deepEqual(defaultServices(all, [placed('db', 'host-down')]), ['web', 'job'])
-  assert.deepEqual(
-    defaultServices(all, [
-      placed('db', 'plain', true),
-      placed('db', 'healthy'),
-      placed('job', 'plain'),
-    ]),
-    ['web'],
-  )
-  assert.deepEqual(defaultServices(all, [placed('web', 'stopped', true)]), ['web'])
-  assert.deepEqual(
-    defaultServices(all, [placed('db', 'unknown'), placed('web', 'unknown', true)]),
-    ['web', 'job'],
-  )
+test("starling's network is the default one, unless that would join two services", () => {
+  const nameWith = (other: Service) =>
+    planOf(
+      { a: { networks: { ours: null } }, other },
+      { ours: { name: 'starling', external: true } },
+    ).networks[1]?.name
+  assert.equal(nameWith({ networks: { default: null, ours: null } }), 'shop_default')
+  assert.equal(nameWith({}), 'shop/starling')
 })
 
-test('a dependency is met, on its way, in need of the operator, or has failed', () => {
-  const outlookOf = (dependency: Dependency, ...states: string[]) => {
-    const { project } = planOf({ web: { depends_on: { db: dependency } } })
-    return (
-      findUnmetDependencies(
-        project,
-        ['web'],
-        states.map((state) => placed('db', state)),
-      )[0]?.outlook ?? 'met'
-    )
+test('a network with a subnet or a bridge of its own keeps the route, or the operator hears why not', () => {
+  const networks = {
+    fixed: { name: 'vpn', ipam: { config: [{}] } },
+    named: { driver_opts: { 'com.docker.network.bridge.name': 'br0' } },
+    mesh: { driver: 'overlay' },
   }
-  const states = ['stopped', 'starting', 'healthy', 'unhealthy', 'completed', 'failed', 'host-down']
-  const rowOf = (condition: Dependency['condition']) =>
-    states.map((state) => outlookOf({ condition }, state)).join(' ')
-  assert.equal(rowOf('service_started'), 'idle met met met met idle idle')
-  assert.equal(rowOf('service_healthy'), 'idle progressing met failed idle idle idle')
-  assert.equal(
-    rowOf('service_completed_successfully'),
-    'idle progressing progressing progressing met failed idle',
+  const services = { a: { networks: { fixed: null } }, b: { networks: { named: null } } }
+  const plan = planOf(services, networks)
+  assert.deepEqual(
+    plan.networks.map(({ fate, keepsRoute = false }) => `${fate} ${keepsRoute}`),
+    ['replaced false', 'kept true', 'kept true', 'replaced false'],
   )
-  assert.equal(outlookOf({ condition: 'service_healthy' }, 'host-down', 'healthy'), 'met')
-  assert.equal(outlookOf({ condition: 'service_healthy', required: false }), 'met')
+  const scope = { here: ['a', 'b'], isPrinted: false }
+  assert.deepEqual(dockerWarnings(plan, scope), [])
+  const old = planOf(services, networks, { dockerVersion: '20.10.24' })
+  assert.match(
+    dockerWarnings(old, scope).join('\n'),
+    /^the default route of a leads past the network fixed.*$/,
+  )
 })
 
-test('a wait holds up only the services that depend on it', () => {
-  const on = (name: string): Service => ({
-    depends_on: { [name]: { condition: 'service_started' } },
+test('text comes from Compose and returns to it unchanged', () => {
+  const alias = 'a$b: \u0085"'
+  const printed = {
+    name: 'shop',
+    services: { web: { networks: { default: { aliases: [alias.replace('$', '$$$$')] } } } },
+  }
+  const web = parseProject(JSON.stringify(printed)).services.get('web') ?? {}
+  assert.deepEqual(web.networks?.default?.aliases, [alias])
+  const override = formatOverride(planOf({ web }), { here: ['web'], links: [] })
+  assert.ok(override.includes('a$$b') && !override.includes('\u0085'), override)
+})
+
+test('a project is the same if only the keys of the override differ', () => {
+  const projectWith = (keys: Service, name = 'shop') => ({
+    ...planOf({ db: { image: 'db', ...keys } }).project,
+    name,
   })
-  const { project } = planOf({ edge: on('web'), web: on('api'), api: on('db'), db: {} })
-  const waiting = ['edge', 'web', 'db']
-  assert.deepEqual(
-    startableServices(project, waiting, findUnmetDependencies(project, waiting, [])),
-    ['db'],
+  const read = projectWith({ labels: { a: 'b' } })
+  const isSame = (keys: Service, name?: string) =>
+    isSameProject({ read, merged: projectWith(keys, name) })
+  const labels = { a: 'b', 'starling.networks': '{}' }
+  assert.ok(isSame({ labels, dns: ['169.254.83.53'], networks: {} }))
+  assert.ok(!isSame({ labels }, 'deploy'))
+  assert.ok(!isSame({ labels, volumes: [{ type: 'bind', source: '/', target: '/data' }] }))
+})
+
+test('a printed file has its links once, and gives them to each service', () => {
+  const service = { external_links: [placeholderLink] }
+  const links = ['nowhere:db', 'nowhere:a$b']
+  const yaml = fillInLinks(
+    ['a', 'b'].map((name) => `${name}:\n  external_links:\n    - ${placeholderLink}\n`).join(''),
+    links,
   )
+  const expected = { external_links: ['nowhere:db', 'nowhere:a$$b'] }
+  assert.deepEqual(parse(yaml), { a: expected, b: expected })
+  assert.equal(yaml.match(/nowhere:db/g)?.length, 1)
+  assert.deepEqual(JSON.parse(fillInLinks(JSON.stringify(service), links)), expected)
 })

@@ -1,16 +1,9 @@
-/** Runs projects with plain Compose on one host and with starling on two, and compares every lookup and connection. */
+/** Compares the containers of plain Compose on one host with those of starling on two, by lookups, connections and data. */
 
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runShellCommand } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { outsideAddress } from './hosts.ts'
-
-export interface PlacedProject {
-  readonly name: string
-  readonly file: string
-  /** The indexes of each service's hosts. */
-  readonly hosts: Readonly<Record<string, readonly number[]>>
-}
 
 export interface Sites {
   readonly reference: DockerHost
@@ -25,7 +18,7 @@ export interface Verdict {
   readonly known: readonly string[]
 }
 
-interface Container {
+export interface Container {
   readonly host: DockerHost
   readonly id: string
   readonly name: string
@@ -34,6 +27,7 @@ interface Container {
   readonly project: string
   /** Such as `shop/db`. */
   readonly service: string
+  readonly number: string
   /** By the network's name. */
   readonly addresses: ReadonlyMap<string, string>
   readonly names: readonly string[]
@@ -48,67 +42,36 @@ interface Observation {
   readonly result: string
 }
 
+export interface Scope {
+  /** Chooses the names to look up. */
+  names(ofRunning: readonly string[]): readonly string[]
+  /** The file to leave in each of `dataPaths`. */
+  readonly marker?: string
+}
+
+/** A named volume, a folder of the host, and an anonymous volume. */
+export const dataPaths = ['/data', '/folder', '/anonymous'] as const
+
 export async function compareWithCompose(
   sites: Sites,
-  projects: readonly PlacedProject[],
-): Promise<Verdict> {
+  scope: Scope = { names: (all) => all },
+): Promise<Verdict & { readonly spread: readonly Container[] }> {
   const { reference, cluster } = sites
-  try {
-    await Promise.all([
-      startOnOneHost(reference, projects),
-      ...cluster.map((host, at) => startShare(host, at, projects)),
-    ])
-    const [alone = [], spread = []] = await Promise.all([[reference], cluster].map(inspectAll))
-    // Each host numbers its containers from 1.
-    const isOnBoth = ({ service }: Container) =>
-      new Set(spread.filter((each) => each.service === service).map(({ host }) => host)).size > 1
-    const numbered = alone
-      .filter(isOnBoth)
-      .flatMap(({ name, project }) => [name, name.slice(project.length + 1)])
-    const others = ['example.test', 'private.test', 'nas', 'printer', 'nobody', 'db.shop', 'sql']
-    const names = [...new Set([...alone.flatMap((each) => each.names), ...others])].filter(
-      (name) => !numbered.some((each) => name.startsWith(each)),
-    )
-    await Promise.all(
-      [...alone, ...spread].map(({ host, id }) =>
-        host.sh(`docker exec -i ${id} sh <<'END'\n${startServers}\nEND`),
-      ),
-    )
-    const [expected = [], actual = []] = await Promise.all(
-      [alone, spread].map((all) => observe(all, names, sites)),
-    )
-    return judge({ expected, actual }, spread)
-  } finally {
-    const down = (command: string) =>
-      projects.map(({ name }) => `(cd ${name}; ${command} compose down -v -t 0)`).join('\n')
-    await Promise.all([
-      reference.sh(down('docker')),
-      ...cluster.map((host) => host.sh(down('starling'))),
-    ])
-  }
-}
-
-async function startOnOneHost(host: DockerHost, projects: readonly PlacedProject[]): Promise<void> {
-  for (const { name, file, hosts } of projects) {
-    await host.write(`/root/${name}/compose.yaml`, file)
-    const scales = Object.entries(hosts).flatMap(([service, all]) =>
-      all.length > 1 ? `--scale ${service}=2` : [],
-    )
-    await host.sh(`cd ${name}; docker compose up -d ${scales.join(' ')}`)
-  }
-}
-
-async function startShare(
-  host: DockerHost,
-  index: number,
-  projects: readonly PlacedProject[],
-): Promise<void> {
-  for (const { name, file } of projects) await host.write(`/root/${name}/compose.yaml`, file)
-  for (const { name, hosts } of projects) {
-    const services = Object.keys(hosts).filter((service) => hosts[service]?.includes(index))
-    if (services.length > 0)
-      await host.sh(`cd ${name}; starling compose up -d ${services.join(' ')}`)
-  }
+  const [alone = [], spread = []] = await Promise.all([[reference], cluster].map(inspectAll))
+  // Each host numbers its containers from 1.
+  const numbersOf = (all: readonly Container[], service: string) =>
+    all.flatMap((each) => (each.service === service ? each.number : [])).sort()
+  const numbered = alone
+    .filter(({ service }) => `${numbersOf(alone, service)}` !== `${numbersOf(spread, service)}`)
+    .flatMap(({ name, project }) => [name, name.slice(project.length + 1)])
+  const others = ['example.test', 'private.test', 'nas', 'printer', 'nobody', 'db.shop', 'sql']
+  const names = scope
+    .names([...new Set([...alone.flatMap((each) => each.names), ...others])])
+    .filter((name) => !numbered.some((each) => name.startsWith(each)))
+  const [expected = [], actual = []] = await Promise.all(
+    [alone, spread].map((all) => observe(all, { names, marker: scope.marker }, sites)),
+  )
+  return { ...judge({ expected, actual }, spread), spread }
 }
 
 interface Inspected {
@@ -139,7 +102,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
         HostConfig,
         NetworkSettings,
       }): Container => {
-        const [project = '', service] = ['project', 'service'].map(
+        const [project = '', service, number = ''] = ['project', 'service', 'container-number'].map(
           (key) => Labels[`com.docker.compose.${key}`],
         )
         const networks = Object.entries(NetworkSettings.Networks)
@@ -151,6 +114,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
         return {
           host,
           project,
+          number,
           id: Id.slice(0, 12),
           name: Name.slice(1),
           hostname: Hostname,
@@ -172,23 +136,28 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
 
 /** nginx cannot connect from the loopback address, and so tries and reports every address that it has resolved. */
 const startServers = `
-  echo 'user root; pid /tmp/pid; events {} http { access_log off; resolver 127.0.0.11 ipv6=off; server {
+  echo 'user root; pid /tmp/pid; events {} http { access_log off; resolver 127.0.0.11 ipv6=off valid=1s; server {
     listen 127.0.0.1:82 reuseport; error_page 502 = @tried;
     location / { proxy_bind 127.0.0.1; proxy_pass http://$arg_name:9; }
     location @tried { return 200 "$upstream_addr"; } } }' > /tmp/nginx.conf
-  nginx -e /dev/null -c /tmp/nginx.conf
+  pidof nginx > /dev/null || nginx -e /dev/null -c /tmp/nginx.conf
   httpd -p 0.0.0.0:81 -h /www 2> /dev/null || true`
+
+interface Probes {
+  readonly names: readonly string[]
+  readonly marker: string | undefined
+}
 
 async function observe(
   containers: readonly Container[],
-  names: readonly string[],
+  probes: Probes,
   { router }: Sites,
 ): Promise<Observation[]> {
   const inside: Observation[] = []
   const clients = [...containers]
   const work = async () => {
     for (let client = clients.pop(); client; client = clients.pop())
-      inside.push(...(await observeFrom(client, containers, names)))
+      inside.push(...(await observeFrom(client, containers, probes)))
   }
   await Promise.all(Array.from({ length: 8 }, work))
   const published = containers.map(async ({ host, service, ports: [port] }) => {
@@ -199,13 +168,17 @@ async function observe(
       result: port ? (await runShellCommand(router, script)).trim() : '',
     }
   })
-  return [...inside, ...(await Promise.all(published))]
+  const counts = Array.from(
+    Map.groupBy(containers, ({ service }) => service),
+    ([subject, all]) => ({ probe: 'running', subject, result: String(all.length) }),
+  )
+  return [...inside, ...counts, ...(await Promise.all(published))]
 }
 
 async function observeFrom(
   client: Container,
   containers: readonly Container[],
-  names: readonly string[],
+  { names, marker }: Probes,
 ): Promise<Observation[]> {
   // Docker's networks have the same addresses on each host.
   const addressesOf = ({ host, addresses }: Container) =>
@@ -218,17 +191,10 @@ async function observeFrom(
   const peers = containers.filter(({ id }) => id !== client.id)
   const connect = (subject: string, targets: readonly string[]) =>
     `echo connect ${subject} $( ${targets.map((each) => `(nc -w 3 ${each} -e true && echo open) &`).join(' ')} wait) &`
+  const readData = (path: string) =>
+    `[ ! -d ${path} ] || { touch ${path}/${marker}; echo data ${path} $(ls ${path} | tr '\\n' ,); }`
   // musl runs in the background, because it waits for 5 s where an internal network refuses a name.
-  const script = `
-    embedded=$(grep 127.0.0.11 /etc/resolv.conf)
-    for name in ${[...names, ...peers.map(({ id }) => id)].join(' ')}; do
-      echo glibc $name $(getent ahostsv4 $name)
-      echo musl $name $(musl-lookup $name all) &
-      [ -z "$embedded" ] || echo nginx $name $(wget -qO- 127.0.0.1:82/?name=$name)
-    done
-    echo domain itself $(hostname -d)
-    echo glibc itself $(getent ahostsv4 $(hostname))
-    echo musl itself $(musl-lookup $(hostname) all) &
+  const script = `${startServers}
     ${peers
       .map((each) =>
         connect(
@@ -239,6 +205,17 @@ async function observeFrom(
       .join('\n')}
     ${[...new Set(peers.map(({ service }) => service.replace(/.*\//, '')))].map((name) => connect(name, [`${name} 80`])).join('\n')}
     ${connect('outside', [`${outsideAddress} 53`])}
+    names='${[...names, ...peers.map(({ id }) => id)].join(' ')}'
+    for name in $names; do echo musl $name $(musl-lookup $name all) & done
+    echo musl itself $(musl-lookup $(hostname) all) &
+    embedded=$(grep 127.0.0.11 /etc/resolv.conf)
+    for name in $names; do
+      echo glibc $name $(getent ahostsv4 $name)
+      [ -z "$embedded" ] || echo nginx $name $(wget -qO- 127.0.0.1:82/?name=$name)
+    done
+    echo domain itself $(hostname -d)
+    echo glibc itself $(getent ahostsv4 $(hostname))
+    ${marker ? dataPaths.map(readData).join('\n') : ''}
     wait`
   const lines = await client.host.sh(
     `docker exec -i ${client.id} sh 2> /dev/null <<'END'\n${script}\nEND`,
@@ -252,7 +229,9 @@ async function observeFrom(
         ?.map((each) => ownerAt.get(each) ?? each),
     )
     const services = Array.from(owners, (each) => (typeof each === 'string' ? each : each.service))
-    const result = ['connect', 'domain'].includes(probe) ? (words[0] ?? '') : services.sort().join()
+    const result = ['connect', 'domain', 'data'].includes(probe)
+      ? (words[0] ?? '')
+      : services.sort().join()
     const owner = peers.find(({ id }) => id === subject)
     return { client, probe, subject: owner ? `a container of ${owner.service}` : subject, result }
   })

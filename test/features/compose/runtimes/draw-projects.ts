@@ -1,14 +1,23 @@
 /** Draws two Compose projects that use the same names and share an external network, and places them on two hosts. */
 
 import type { Random } from '../../../../simulations/sim/random.ts'
-import type { PlacedProject } from './comparison.ts'
 import { outsideAddress } from './hosts.ts'
 
-type Keys = Record<string, unknown>
+export type Keys = Record<string, unknown>
+
+export interface PlacedProject {
+  readonly name: string
+  readonly file: {
+    readonly services: Record<string, Keys>
+    readonly networks: Record<string, unknown>
+  }
+  /** The indexes of each service's hosts. */
+  readonly hosts: Record<string, readonly number[]>
+}
 
 export const externalNetwork = 'proxy'
 const serviceNames = ['db', 'web', 'edge', 'job_queue', 'api.v2']
-const aliases = ['sql', 'cache', 'db', 'db.example.org', 'example.test']
+export const aliases = ['sql', 'cache', 'db', 'db.example.org', 'example.test']
 const bridgeOption = (name: string, value: string) => ({
   driver_opts: { [`com.docker.network.${name}`]: value },
 })
@@ -119,5 +128,5 @@ function drawProject(
   }
   const file = { services, networks: Object.fromEntries(keys.map((key) => [key, all[key]])) }
   for (const each of Object.values(services)) each.image = 'stand-in'
-  return { name, hosts, file: JSON.stringify(file, null, 1) }
+  return { name, hosts, file }
 }

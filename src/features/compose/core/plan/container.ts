@@ -4,9 +4,9 @@ import {
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../../core/addresses/declared-networks.ts'
-import { linksToTheAgent, localAliasesOf } from './local-aliases.ts'
+import { linkToTheAgent, localAliasesOf, localLinksOf, namesForTheAgent } from './local-aliases.ts'
 import { type MountedFile, mountTargets } from './mounts.ts'
-import type { Plan, PlannedMember } from './networks.ts'
+import { type Plan, type PlannedMember, wayOutOf } from './networks.ts'
 import { resolversOf } from './override.ts'
 
 export interface Endpoint {
@@ -22,6 +22,7 @@ export interface ContainerDefinition {
   readonly HostConfig: {
     readonly NetworkMode: string
     readonly Binds?: readonly string[] | null
+    readonly Mounts?: readonly { readonly Target: string }[] | null
     readonly Dns?: readonly string[]
   }
   readonly NetworkingConfig?: {
@@ -34,7 +35,7 @@ export interface NewContainer {
   readonly name: string
   /** True for a container of `run` or of a hook. */
   readonly isOneOff: boolean
-  /** A marked MAC address, unless the file or the primary network rules that out. */
+  /** Its MAC address on starling's network, unless Docker cannot be given one. */
   readonly mac: string | undefined
   /** Docker's API takes a MAC address for each endpoint from version 1.44 on. */
   readonly hasEndpointMacs: boolean
@@ -57,7 +58,7 @@ export function completeDefinition(
     ...(mac && !hasEndpointMacs && { MacAddress: mac }),
     Labels: {
       ...Labels,
-      [networksLabelKey]: JSON.stringify(declarationOf(container, { hasServiceName })),
+      [networksLabelKey]: JSON.stringify(declarationOf(plan, container, { hasServiceName })),
     },
     HostConfig: {
       ...HostConfig,
@@ -80,18 +81,17 @@ export function completeEndpoint(
   { member, name, isOneOff, mac, hasEndpointMacs }: NewContainer,
   { network, endpoint }: { readonly network: string; readonly endpoint: Endpoint },
 ): Endpoint {
-  const aliases = isOneOff ? [] : [...(localAliasesOf(plan, member, name).get(network) ?? [])]
-  const Links = linksToTheAgent(
-    plan,
-    member,
-    network === plan.host.network ? plan.host.foreignNames : [],
-  )
+  const aliases = isOneOff
+    ? []
+    : localAliasesOf(plan, member, { carrier: network, containerName: name })
+  const foreignNames = network === plan.host.network ? plan.host.foreignNames : []
+  const forwarded = new Set([...namesForTheAgent(plan, [member]), ...foreignNames])
+  const Links = [...Array.from(forwarded, linkToTheAgent), ...localLinksOf(plan, member, network)]
   if (network !== plan.host.network)
     return { ...endpoint, Links, Aliases: [...(endpoint.Aliases ?? []), ...aliases] }
-  // starling's network takes the default route, unless a local network had it. Docker knows priorities from 28 on.
-  const [wayOut, { gw_priority = 0 } = {}] =
-    member.attachments.find(([{ internal }]) => !internal) ?? []
-  const GwPriority = gw_priority + (wayOut?.fate === 'local' ? -1 : 1)
+  // starling's network takes the default route, unless another must keep it. Docker knows priorities from 28 on.
+  const [wayOut, { gw_priority = 0 } = {}] = wayOutOf(member) ?? []
+  const GwPriority = gw_priority + (wayOut?.keepsRoute ? -1 : 1)
   // Compose's own aliases go, because Docker would answer them for every project.
   return {
     ...endpoint,
@@ -102,12 +102,29 @@ export function completeEndpoint(
   }
 }
 
+/** Returns the paths at which the file, or an option of `run`, mounts something. */
+export const mountTargetsIn = ({ HostConfig }: ContainerDefinition): string[] => [
+  ...(HostConfig.Binds ?? []).map((bind) => bind.split(':')[1] ?? ''),
+  ...(HostConfig.Mounts ?? []).map(({ Target }) => Target),
+]
+
 function declarationOf(
-  { member: { declaration }, isOneOff, mac }: NewContainer,
+  plan: Plan,
+  { member, isOneOff, mac }: NewContainer,
   { hasServiceName }: { readonly hasServiceName: boolean },
 ): NetworkDeclaration {
+  const { declaration } = member
   const networks = declaration.networks.map((each) =>
     hasServiceName ? each : { ...each, aliases: [] },
   )
-  return { ...declaration, networks, mac, hasLocalAliases: !isOneOff || undefined }
+  const dotted = namesForTheAgent(plan, [member]).filter((name) => name.includes('.'))
+  const maskedNames = [...new Set([...plan.host.foreignNames, ...dotted])]
+  return {
+    ...declaration,
+    networks,
+    macAddress: mac,
+    hasLocalAliases: !isOneOff || undefined,
+    hasNetworkDomain: true,
+    maskedNames: maskedNames.length > 0 ? maskedNames : undefined,
+  }
 }

@@ -2,8 +2,16 @@
 
 import { isConfined, spanningNetworksOf } from '../../../../core/addresses/declared-networks.ts'
 import { formatShortList } from '../../../../core/text/format-list.ts'
-import type { Plan, PlannedMember } from './networks.ts'
-import type { Project, Service } from './project.ts'
+import { isHostPath } from '../data-mounts.ts'
+import {
+  dockerMajorOf,
+  isOn,
+  isPrimaryNetworkLocal,
+  type Plan,
+  precedesOurNetwork,
+  wayOutOf,
+} from './networks.ts'
+import { companionsOf, type Project } from './project.ts'
 
 export type Split = Record<'here' | 'elsewhere', readonly string[]>
 
@@ -12,12 +20,13 @@ export function findProtection({ members }: Plan, services: readonly string[]): 
   const used = members.filter(({ name }) => services.includes(name))
   const internal = used.find(({ declaration }) => isConfined(declaration))
   if (internal) return `${internal.name} would reach the outside despite its internal network`
-  const networksOf = ({ declaration }: PlannedMember) =>
-    spanningNetworksOf(declaration).map(({ name }) => name)
-  for (const one of used) {
-    const apart = used.find(
-      (other) => !networksOf(other).some((name) => networksOf(one).includes(name)),
-    )
+  const all = used.map(({ name, declaration }) => ({
+    name,
+    networks: spanningNetworksOf(declaration).map((network) => network.name),
+  }))
+  for (const one of all) {
+    const own = new Set(one.networks)
+    const apart = all.find(({ networks }) => !networks.some((name) => own.has(name)))
     if (apart) return `${one.name} would reach ${apart.name} without sharing a network`
   }
   return undefined
@@ -41,41 +50,54 @@ export const warningsAbout = (plan: Plan, split: Split): string[] => [
 ]
 
 /** True if data outlasts `down --volumes`. */
-export const hasLastingData = ({ services, hasLastingVolume }: Project): boolean =>
-  hasLastingVolume === true ||
-  [...services.values()].some(({ volumes = [] }) =>
-    volumes.some(
-      ({ type, source = '', read_only }) =>
-        type === 'bind' && !read_only && !hostPathPattern.test(source),
+export const hasLastingData = ({ services, volumes }: Project): boolean =>
+  [...(volumes?.values() ?? [])].some((each) => 'external' in each || 'driver_opts' in each) ||
+  [...services.values()].some(({ volumes: mounts = [] }) =>
+    mounts.some(
+      ({ type, source = '', read_only }) => type === 'bind' && !read_only && !isHostPath(source),
     ),
   )
 
-const companionsOf = (service: Service): Record<'key' | 'companion', string>[] => [
-  ...(['network_mode', 'pid', 'ipc'] as const).flatMap((key) => {
-    const [kind, companion] = service[key]?.split(':') ?? []
-    return kind === 'service' && companion ? { key, companion } : []
-  }),
-  ...(service.volumes_from ?? []).flatMap((text) =>
-    text.startsWith('container:')
-      ? []
-      : { key: 'volumes_from', companion: text.replace(/:.*/, '') },
-  ),
-]
-
-/** Each host is meant to have its own copy of these. */
-const hostPathPattern = /^\/(dev|proc|sys|lib|etc\/(localtime|timezone))(\/|$)|\.sock$/
+/** Finds what Docker cannot be told before version 28, or through a printed file. */
+export function dockerWarnings(
+  { members, host }: Plan,
+  { here, isPrinted }: { readonly here: readonly string[]; readonly isPrinted: boolean },
+): string[] {
+  const local = members.filter(({ name }) => here.includes(name))
+  const major = dockerMajorOf(host)
+  const rerouted = local.flatMap((member) => {
+    const [network] = wayOutOf(member) ?? []
+    const isLost = network?.keepsRoute && !precedesOurNetwork(network, host)
+    return isLost && (isPrinted || major < 28) ? { name: member.name, key: network.key } : []
+  })
+  const unrecognized = local.filter((member) => major < 25 && isPrimaryNetworkLocal(member, host))
+  return [
+    ...Array.from(
+      Map.groupBy(rerouted, ({ key }) => key),
+      ([key, all]) =>
+        `the default route of ${formatShortList(all.map(({ name }) => name))} leads past the network ${key} and your rules for it: give it a name that sorts before ${host.network}`,
+    ),
+    ...unrecognized.map(
+      ({ name }) =>
+        `other hosts see ${name} at a new address after each start, because its mac_address takes the only one that Docker ${host.dockerVersion} can fix`,
+    ),
+  ]
+}
 
 function sharedVolumeWarnings({ services }: Project, { here, elsewhere }: Split): string[] {
   const mounts = [...services].flatMap(([service, { volumes = [] }]) =>
     volumes.flatMap(({ source, read_only }) =>
-      source && !hostPathPattern.test(source) ? { service, source, read_only } : [],
+      source && !isHostPath(source) ? { service, source, read_only } : [],
     ),
   )
   const shared = [...Map.groupBy(mounts, ({ source }) => source)].flatMap(([source, all]) => {
     const [ours = [], theirs = []] = [here, elsewhere].map((names) =>
-      names.filter((name) => all.some(({ service }) => service === name)),
+      [...new Set(all.map(({ service }) => service))].filter((name) => names.includes(name)),
     )
-    const isShared = ours.length > 0 && theirs.length > 0 && all.some(({ read_only }) => !read_only)
+    // The copies of one service get a warning of their own.
+    const isShared =
+      ours.some((one) => theirs.some((other) => other !== one)) &&
+      all.some(({ read_only }) => !read_only)
     return isShared
       ? {
           source,
@@ -94,11 +116,12 @@ function networkWarnings({ project, networks }: Plan, split: Split): string[] {
   return networks.flatMap(({ key, name, external, internal, fate, localPart, driver }) => {
     const attachmentOf = (name: string) => project.services.get(name)?.networks?.[key]
     const [here = [], elsewhere = []] = [split.here, split.elsewhere].map((names) =>
-      names.filter((name) => attachmentOf(name) !== undefined),
+      names.filter((name) => isOn(project.services.get(name) ?? {}, key)),
     )
     if (external && !internal && here.length > 0 && fate === 'replaced')
       return `Docker has no network ${name} here, so it counts as an open one: if it is to be internal or have options, create it first`
-    if (!localPart || driver === 'overlay' || here.length === 0 || elsewhere.length === 0) return []
+    const isOfSwarm = fate === 'local' && driver === 'overlay'
+    if (!localPart || isOfSwarm || here.length === 0 || elsewhere.length === 0) return []
     if (fate === 'local')
       return `the network ${key} has ${localPart}, so its names do not extend to ${formatShortList(elsewhere)} elsewhere: run its services on one host`
     const fixed = [...new Set([...here, ...elsewhere])].flatMap((name) => {

@@ -1,75 +1,106 @@
 /** Decides which names Docker's own resolver answers for the members of a project, and which it leaves to the agent. */
 
+import { memoized } from '../../../../core/step/memoized.ts'
 import { agentDomain, localDomainOf } from '../search-domains.ts'
 import type { Plan, PlannedMember, PlannedNetwork } from './networks.ts'
-import { replicasOf } from './project.ts'
+import { type Attachment, containerNamesOf } from './project.ts'
 
 /**
- * Returns links for the names that Docker must not answer for `client`. It would answer from this host alone, and with
- * any project's container on starling's network. But it forwards a name whose link leads nowhere.
+ * Returns the project's names that Docker must not answer for `clients`. It would answer from this host alone, and with
+ * any project's container on starling's network.
  */
-export function linksToTheAgent(
-  { project, members }: Plan,
-  client: PlannedMember,
-  foreignNames: readonly string[] = [],
-): string[] {
-  const names = members.flatMap(({ name, service, declaration, attachments }) => {
-    const sharesNetwork = attachments.some(([network]) =>
-      client.attachments.some(([each]) => each === network),
-    )
-    const numbered = Array.from(
-      { length: replicasOf(service) },
-      (_, at) => `${project.name}-${name}-${at + 1}`,
-    )
+export function namesForTheAgent(plan: Plan, clients: readonly PlannedMember[]): string[] {
+  const uses = Map.groupBy(
+    clients.flatMap(({ attachments }) => attachments),
+    ([network]) => network,
+  )
+  const names = plan.members.flatMap(({ name, service, declaration, attachments }) => {
+    const isSharedByAll = attachments.some(([each]) => uses.get(each)?.length === clients.length)
     return [
       ...declaration.networks.flatMap(({ aliases }) => aliases),
       service.hostname,
-      ...(sharesNetwork ? [] : [service.container_name, ...numbered]),
+      ...(isSharedByAll ? [] : containerNamesOf(plan.project, name)),
     ]
   })
-  const ofLinks = client.declaration.links?.map(([alias]) => alias) ?? []
-  return [...new Set([...names, ...ofLinks, ...foreignNames])].flatMap((name) =>
-    name ? `${agentDomain}:${name}` : [],
-  )
+  const ofLinks = clients.flatMap(({ declaration }) => declaration.links?.map(([alias]) => alias))
+  return [...new Set([...names, ...ofLinks])].filter(isLinkable)
 }
 
-/** Returns the aliases of one of `target`'s containers, for each of its Docker networks. */
-export function localAliasesOf(
-  { project, members, host }: Plan,
-  target: PlannedMember,
-  containerName: string,
-): Map<string, Set<string>> {
-  const namesOf = (member: PlannedMember, network: PlannedNetwork): string[] => {
-    const { name, service, attachments } = member
-    const [, attachment] = attachments.find(([each]) => each === network) ?? []
-    const all = [
-      name,
-      service.hostname,
-      service.container_name,
-      attachment?.aliases,
-      member === target ? containerName : [],
-    ]
-    return attachment ? all.flatMap((each) => each ?? []) : []
-  }
-  const carrierOf = ({ localPart, name }: PlannedNetwork) => (localPart ? name : host.network)
-  const carriers = [host.network, ...target.attachments.map(([network]) => carrierOf(network))]
-  const aliases = new Map(carriers.map((carrier) => [carrier, new Set<string>()]))
-  const clients = new Map(
-    members.map((each) => [localDomainOf(project.name, each.declaration), each]),
-  )
-  for (const [domain, { attachments, declaration }] of clients) {
-    const { links = [] } = declaration
-    // The first of the client's networks that has a name answers it.
-    const taken = new Set<string>()
-    for (const [network] of attachments) {
-      const names = namesOf(target, network).filter((name) => !taken.has(name))
-      const visible = [
-        ...names.filter((name) => !links.some(([alias]) => alias === name)),
-        ...links.flatMap(([alias, name]) => (names.includes(name) ? alias : [])),
-      ]
-      for (const name of visible) aliases.get(carrierOf(network))?.add(`${name}.${domain}`)
-      for (const name of members.flatMap((each) => namesOf(each, network))) taken.add(name)
-    }
-  }
-  return aliases
+/** Docker forwards a name whose link leads nowhere. */
+export const linkToTheAgent = (name: string): string => `${agentDomain}:${name}`
+
+/** A member searches the domain of its largest network, and needs links only for the names of its other networks. */
+export function localDomainOfMember(plan: Plan, member: PlannedMember): string {
+  const sizeOf = (network: PlannedNetwork) => namesByNetwork(plan).get(network)?.size ?? 0
+  const [largest] = member.attachments.map(([each]) => each).sort((a, b) => sizeOf(b) - sizeOf(a))
+  return localDomainOf(plan.project.name, largest?.name ?? '')
 }
+
+/** Returns the aliases that one of `target`'s containers has on a Docker network. */
+export function localAliasesOf(
+  plan: Plan,
+  target: PlannedMember,
+  { carrier, containerName }: Record<'carrier' | 'containerName', string>,
+): string[] {
+  const { project, host } = plan
+  return target.attachments.flatMap(([network, attachment]) => {
+    if (carrierOf(network, plan) !== carrier) return []
+    const names = [...new Set([...namesOf(target, attachment), containerName])]
+    const formerDomains = (host.formerViews ?? [])
+      .filter(({ networks }) => networks.some(({ name }) => name === network.name))
+      .map(({ networks, links = [] }) =>
+        localDomainOf(
+          project.name,
+          ...networks.map(({ name }) => name),
+          ...links.map((link) => link.join('=')),
+        ),
+      )
+    const domains = new Set([localDomainOf(project.name, network.name), ...formerDomains])
+    return [...domains].flatMap((domain) => names.map((name) => `${name}.${domain}`))
+  })
+}
+
+/** Returns the links, on a Docker network, that lead from the client's search domain to the aliases of its networks. */
+export function localLinksOf(plan: Plan, client: PlannedMember, carrier: string): string[] {
+  const own = localDomainOfMember(plan, client)
+  // The first of the client's networks that has a name answers it.
+  const networkByName = new Map<string, PlannedNetwork>()
+  for (const [network] of client.attachments.toReversed())
+    for (const name of namesByNetwork(plan).get(network) ?? []) networkByName.set(name, network)
+  const links = client.declaration.links ?? []
+  const targetByName = new Map([
+    ...Array.from(networkByName.keys(), (name) => [name, name] as const),
+    ...links,
+    ...links.filter(([, target]) => networkByName.has(target)),
+  ])
+  return [...targetByName].flatMap(([name, target]) => {
+    const network = networkByName.get(target)
+    if (!isLinkable(name)) return []
+    if (!network || !isLinkable(target)) return linkToTheAgent(`${name}.${own}`)
+    const alias = `${target}.${localDomainOf(plan.project.name, network.name)}`
+    const isNeeded = carrierOf(network, plan) === carrier && alias !== `${name}.${own}`
+    return isNeeded ? `${alias}:${name}.${own}` : []
+  })
+}
+
+/** A link is written `TARGET:NAME`. */
+const isLinkable = (name: string | undefined): name is string =>
+  Boolean(name && !name.includes(':'))
+
+const carrierOf = ({ localPart, name }: PlannedNetwork, { host }: Plan): string =>
+  localPart ? name : host.network
+
+const namesOf = ({ name, service }: PlannedMember, { aliases = [] }: Attachment): string[] =>
+  [name, service.hostname, service.container_name, ...aliases].flatMap((each) => each ?? [])
+
+const namesByNetwork = memoized(({ project, networks, members }: Plan) => {
+  const names = new Map(networks.map((network) => [network, new Set<string>()]))
+  for (const member of members)
+    for (const [network, attachment] of member.attachments)
+      for (const name of [
+        ...namesOf(member, attachment),
+        ...containerNamesOf(project, member.name),
+      ])
+        names.get(network)?.add(name)
+  return names
+})

@@ -2,36 +2,26 @@
 
 import { clusterDomain } from '../../../../core/addresses/dns-names.ts'
 import { formatHostsFile, needsOwnHostsFile } from '../hosts-file.ts'
-import { agentDomain, localDomainOf } from '../search-domains.ts'
+import { agentDomain, closingDomain } from '../search-domains.ts'
+import { localDomainOfMember } from './local-aliases.ts'
 import { isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
 
 export const mountTargets = { resolv: '/etc/resolv.conf', hosts: '/etc/hosts' } as const
 
 export interface MountedFile {
-  /** The service's name, and the container's number. */
-  readonly service: string
   readonly kind: keyof typeof mountTargets
   readonly text: string
 }
 
-interface ContainerIdentity {
-  readonly id: string
-  readonly mac: string | undefined
-  /** Undefined for one-off containers, which share their files. */
-  readonly number: string | undefined
-}
+/** musl ignores a longer line. */
+const lineLengthMax = 254
 
 export function mountedFilesOf(
   plan: Plan,
   member: PlannedMember,
-  container: ContainerIdentity,
+  { id, mac }: { readonly id: string; readonly mac: string | undefined },
 ): MountedFile[] {
-  const { volumes = [], configs = [], secrets = [], uts, mac_address } = member.service
-  const {
-    id,
-    number,
-    mac = isPrimaryNetworkLocal(member) ? undefined : mac_address?.toLowerCase(),
-  } = container
+  const { configs = [], secrets = [], uts } = member.service
   // `volumes_from` would hand the files to a container that lacks Docker's resolver.
   const isInherited = [...plan.project.services].some(
     ([name, { volumes_from = [] }]) =>
@@ -39,23 +29,22 @@ export function mountedFilesOf(
       !plan.members.some((each) => each.name === name),
   )
   if (isInherited) return []
-  const service = `${member.name}.${number ?? 'run'}`
-  const files: MountedFile[] = [{ service, kind: 'resolv', text: formatResolvConf(plan, member) }]
-  if (needsOwnHostsFile(plan.host.dockerVersion) && mac && number && !uts)
-    files.push({ service, kind: 'hosts', text: formatHosts(plan, member, { id, mac }) })
-  const ownTargets = [...volumes, ...configs, ...secrets].map(({ target }) => target)
+  const files: MountedFile[] = [{ kind: 'resolv', text: formatResolvConf(plan, member) }]
+  const hasOurAddress = mac && !uts && !isPrimaryNetworkLocal(member, plan.host)
+  if (needsOwnHostsFile(plan.host.dockerVersion) && hasOurAddress)
+    files.push({ kind: 'hosts', text: formatHosts(plan, member, { id, mac }) })
+  const ownTargets = [...configs, ...secrets].map(({ target }) => target)
   return files.filter(({ kind }) => !ownTargets.includes(mountTargets[kind]))
 }
 
 /** Docker does not see this file's `ndots`. If it did, it would stop forwarding names without a dot. */
-export function formatResolvConf(
-  { project, host }: Plan,
-  { service, declaration }: PlannedMember,
-): string {
-  const { dns_search, dns_opt } = { ...host.resolver, ...service }
-  const search = dns_search.filter((each) => each !== '.' && each !== clusterDomain)
+export function formatResolvConf(plan: Plan, member: PlannedMember): string {
+  const { dns_search, dns_opt } = { ...plan.host.resolver, ...member.service }
+  const own = dns_search.filter((each) => each !== '.' && each !== clusterDomain)
+  const search = ['search', agentDomain, localDomainOfMember(plan, member), ...own]
+  const closed = [...search, closingDomain]
   const lines = [
-    ['search', agentDomain, localDomainOf(project.name, declaration), ...search],
+    closed.join(' ').length <= lineLengthMax ? closed : search,
     ['nameserver', '127.0.0.11'],
     // With ndots:0, musl would ignore the search domains.
     ['options', ...dns_opt.filter((each) => each !== 'ndots:0')],

@@ -25,6 +25,8 @@ export interface HostFacts {
   readonly sharedNetworks: readonly string[]
   /** The names that other projects have chosen for their containers on starling's network here. */
   readonly foreignNames: readonly string[]
+  /** The declarations of the project's containers here that version 0.4.0 has created. */
+  readonly formerViews?: readonly NetworkDeclaration[]
   /** The external networks that a project on some host has made internal. */
   readonly internalNetworks: readonly string[]
   /** The settings that Docker gives a container by default. */
@@ -41,6 +43,8 @@ export interface PlannedNetwork extends Network {
   readonly fate: 'replaced' | 'kept' | 'local'
   /** The part of the network that cannot span hosts. */
   readonly localPart?: string
+  /** True if its containers must leave the host through it, because the operator may have rules for it. */
+  readonly keepsRoute?: boolean
 }
 
 /** A service that has at least one network that spans hosts. */
@@ -60,10 +64,13 @@ export interface Plan {
 }
 
 export const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
+const bridgeNameOption = 'com.docker.network.bridge.name'
 
 export function planNetworks(project: Project, host: HostFacts): Plan {
   const networks = Array.from(project.networks, ([key, network]) =>
-    planNetwork({ ...network, key }, project, host),
+    network.name === host.network
+      ? ({ key, name: standInForOurNetwork(project, key), fate: 'replaced' } as const)
+      : planNetwork({ ...network, key }, project, host),
   )
   const members = [...project.services].flatMap(
     ([name, service]) => planMember(name, service, { project, host, networks }) ?? [],
@@ -71,14 +78,28 @@ export function planNetworks(project: Project, host: HostFacts): Plan {
   return { project, host, networks, members }
 }
 
+/**
+ * Naming starling's own network has never joined projects. It is the same as the default network, where the project's
+ * other containers are, unless that would join two services.
+ */
+function standInForOurNetwork({ name, services, networks }: Project, ourKey: string): string {
+  const [defaultKey = ''] =
+    [...networks].find(([, each]) => each.name === defaultNetworkOf(name)) ?? []
+  const hasOnly = (key: string, other: string) =>
+    [...services.values()].some((each) => isOn(each, key) && !isOn(each, other))
+  const areApart = hasOnly(ourKey, defaultKey) && hasOnly(defaultKey, ourKey)
+  return areApart ? `${name}/starling` : defaultNetworkOf(name)
+}
+
+export const isOn = ({ networks = {} }: Service, key: string): boolean =>
+  Object.hasOwn(networks, key)
+
 function planNetwork(
   written: Omit<PlannedNetwork, 'fate'>,
   project: Project,
   host: HostFacts,
 ): PlannedNetwork {
   const { key, name, external } = written
-  // Naming starling's own network has never joined projects.
-  if (name === host.network) return { key, name: defaultNetworkOf(project.name), fate: 'replaced' }
   const existing = external ? host.dockerNetworks.get(name) : undefined
   const network = {
     ...written,
@@ -86,24 +107,28 @@ function planNetwork(
     ...(external && host.internalNetworks.includes(name) && { internal: true }),
   }
   const { driver = 'bridge', driver_opts = {}, ipam, enable_ipv6 } = network
-  if (driver !== 'bridge') return { ...network, fate: 'local', localPart: `the driver ${driver}` }
+  // An overlay network of the file becomes a bridge. One that Swarm already runs here is left to Swarm.
+  if (driver !== 'bridge' && (driver !== 'overlay' || existing))
+    return { ...network, fate: 'local', localPart: `the driver ${driver}`, keepsRoute: true }
   const [option] = Object.entries(driver_opts).find(changesWhatPasses) ?? []
-  if (option) return { ...network, fate: 'local', localPart: `the option ${option}` }
+  if (option)
+    return { ...network, fate: 'local', localPart: `the option ${option}`, keepsRoute: true }
   const settings = [...project.services.values()].flatMap(({ networks }) =>
     Object.keys(networks?.[key] ?? {}),
   )
   const setting = settings.find((each) => !/^(aliases|priority|gw_priority|x-.*)$/.test(each))
-  if (ipam?.config?.length) return { ...network, fate: 'kept', localPart: 'its fixed subnet' }
-  if (setting) return { ...network, fate: 'kept', localPart: `the setting ${setting}` }
-  if (enable_ipv6 && !host.gateways.some((each) => each.includes(':')))
-    return { ...network, fate: 'kept', localPart: 'IPv6' }
+  const keepsRoute = Boolean(ipam?.config?.length) || bridgeNameOption in driver_opts
+  const kept = { ...network, fate: 'kept', keepsRoute } as const
+  if (ipam?.config?.length) return { ...kept, localPart: 'its fixed subnet' }
+  if (setting) return { ...kept, localPart: `the setting ${setting}` }
+  if (enable_ipv6 && !hasIpv6(host)) return { ...kept, localPart: 'IPv6' }
   // A network has a name of its own so that others can join it.
   const isOffered = !external && name !== `${project.name}_${key}`
-  return {
-    ...network,
-    fate: existing || isOffered || host.sharedNetworks.includes(name) ? 'kept' : 'replaced',
-  }
+  const isNeeded = keepsRoute || existing || isOffered || host.sharedNetworks.includes(name)
+  return isNeeded ? kept : { ...network, fate: 'replaced' }
 }
+
+const hasIpv6 = ({ gateways }: HostFacts): boolean => gateways.some((each) => each.includes(':'))
 
 const changesWhatPasses = ([key, value]: readonly [string, string]): boolean =>
   /\.(enable_icc|enable_ip_masquerade)=(0|f)|\.inhibit_ipv4=(1|t)|\.gateway_mode_ipv.=(routed|isolated)|\.host_ipv.=/i.test(
@@ -116,7 +141,7 @@ function planMember(
   { project, host, networks }: Omit<Plan, 'members'>,
 ): PlannedMember | undefined {
   const attachments = networks
-    .filter(({ key }) => Object.hasOwn(service.networks ?? {}, key))
+    .filter(({ key }) => isOn(service, key))
     .map((network) => [network, service.networks?.[network.key] ?? {}] as const)
     .sort(compareAsDocker)
   if (service.provider || attachments.every(([{ fate }]) => fate === 'local')) return undefined
@@ -188,9 +213,31 @@ const compareAsDocker = (
 const hasIpv6Gateway = ({ enable_ipv6 = false, internal }: PlannedNetwork): boolean =>
   enable_ipv6 && !internal
 
-/** The primary network gets the service's `mac_address`, and gives the container its first address. */
-export const isPrimaryNetworkLocal = ({ attachments }: PlannedMember): boolean =>
-  attachments.toSorted(
+/** Returns the network that would have the member's default route on one host. */
+export const wayOutOf = ({ attachments }: PlannedMember) =>
+  attachments.find(([{ internal }]) => !internal)
+
+/** Without priorities, Docker gives the default route to a network with IPv6, and then to the first by name. */
+export const precedesOurNetwork = (network: PlannedNetwork, host: HostFacts): boolean =>
+  (Number(hasIpv6(host)) - Number(hasIpv6Gateway(network)) ||
+    compareStrings(network.name, host.network)) < 0
+
+export const dockerMajorOf = ({ dockerVersion }: HostFacts): number =>
+  Number.parseInt(dockerVersion, 10)
+
+/**
+ * The primary network gets the service's `mac_address`, and gives the container its first address. Before Docker 25, no
+ * other network can have a fixed MAC address, so starling's is the primary one unless the file needs that.
+ */
+export function isPrimaryNetworkLocal(
+  { attachments, service }: PlannedMember,
+  host: HostFacts,
+): boolean {
+  const [primary] = attachments.toSorted(
     ([a, onA], [b, onB]) =>
       (onB.priority ?? 0) - (onA.priority ?? 0) || compareStrings(a.key, b.key),
-  )[0]?.[0].localPart !== undefined
+  )
+  const [network, attachment] = primary ?? []
+  const hasMac = (service.mac_address ?? attachment?.mac_address) !== undefined
+  return network?.localPart !== undefined && (hasMac || dockerMajorOf(host) >= 25)
+}

@@ -2,20 +2,20 @@
 
 import { isInternalOnly, networksLabelKey } from '../../../../core/addresses/declared-networks.ts'
 import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
-import { linksToTheAgent } from './local-aliases.ts'
+import { isDeepEqual } from '../../../../core/step/equal.ts'
 import {
   hostBindingOption,
   isPrimaryNetworkLocal,
   type Plan,
   type PlannedMember,
 } from './networks.ts'
-import { dependenciesOf } from './project.ts'
+import { dependenciesOf, type Project, type Service } from './project.ts'
 
 export interface OverrideScope {
   /** The services of this host. Compose must not learn of dependencies on any other. */
   readonly here: readonly string[]
-  /** True if another tool creates the containers. They then get their links from the file. */
-  readonly isPrinted: boolean
+  /** The links of all members, if another tool creates the containers. Otherwise the proxy adds them. */
+  readonly links: readonly string[]
 }
 
 const ourKey = 'starling-cluster'
@@ -43,25 +43,51 @@ export function formatOverride(plan: Plan, scope: OverrideScope): string {
       ? [`  ${JSON.stringify(name)}:`, ...lines.map((line) => `    ${line}`)]
       : []
   })
-  const networks = merge('networks', { [ourKey]: { name: host.network, external: true } })
+  const overlays = plan.networks.filter(({ driver, external }) => driver === 'overlay' && !external)
+  const networks = merge('networks', {
+    ...Object.fromEntries(overlays.map(({ key }) => [key, { driver: 'bridge' }])),
+    [ourKey]: { name: host.network, external: true },
+  })
   return [networks, services.length > 0 ? 'services:' : '', ...services, ''].join('\n')
 }
 
-// JSON is valid YAML. Compose has already doubled each `$` in the values that come from it.
-const merge = (key: string, value: unknown): string => `${key}: ${JSON.stringify(value)}`
-const replace = (key: string, value: object): string =>
-  Object.keys(value).length > 0
-    ? `${key}: !override ${JSON.stringify(value)}`
-    : `${key}: !reset null`
+/** True if `merged` is the project `read`, but for the keys that the override changes. It may lack some services. */
+export function isSameProject({ read, merged }: Record<'read' | 'merged', Project>): boolean {
+  const overridden = 'depends_on links networks dns dns_opt ports external_links'.split(' ')
+  const restOf = ({ labels, ...service }: Service = {}) => [
+    Object.entries(service).filter(([key]) => !overridden.includes(key)),
+    Object.entries(labels ?? {}).filter(([key]) => key !== networksLabelKey),
+  ]
+  return (
+    read.name === merged.name &&
+    [...merged.services].every(([name, each]) =>
+      isDeepEqual(restOf(each), restOf(read.services.get(name))),
+    ) &&
+    [...(merged.volumes ?? [])].every(([key, each]) => isDeepEqual(each, read.volumes?.get(key)))
+  )
+}
 
-function memberLines(plan: Plan, member: PlannedMember, { isPrinted }: OverrideScope): string[] {
+const merge = (key: string, value: unknown): string => `${key}: ${toYaml(value)}`
+const replace = (key: string, value: object): string =>
+  Object.keys(value).length > 0 ? `${key}: !override ${toYaml(value)}` : `${key}: !reset null`
+
+/** JSON is valid YAML, but for a few characters. Compose would take a `$` in a value for a variable. */
+export const toYaml = (value: unknown): string =>
+  JSON.stringify(value, (_, each) =>
+    typeof each === 'string' ? each.replaceAll('$', () => '$$') : each,
+  ).replace(
+    /[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  )
+
+function memberLines(plan: Plan, member: PlannedMember, { links }: OverrideScope): string[] {
   return [
     merge('labels', { [networksLabelKey]: JSON.stringify(member.declaration) }),
     ...networkLines(plan, member),
     replace('dns', resolversOf(plan, member)),
     ...resolverOptionLines(plan, member),
     ...portLines(member),
-    replace('external_links', isPrinted ? linksToTheAgent(plan, member) : []),
+    replace('external_links', links),
   ]
 }
 
@@ -72,7 +98,7 @@ function networkLines({ project, host }: Plan, member: PlannedMember): string[] 
     attachments.find(([{ key }]) => project.networks.get(key)?.name === host.network) ?? []
   const { aliases: _, ...settings } = written ?? {}
   const priorities = remaining.map(([, { priority = 0 }]) => priority)
-  const priority = isPrimaryNetworkLocal(member)
+  const priority = isPrimaryNetworkLocal(member, host)
     ? Math.min(0, ...priorities) - 1
     : Math.max(0, ...priorities) + 1
   const others = Object.fromEntries(remaining.map(([{ key }, attachment]) => [key, attachment]))

@@ -1,117 +1,70 @@
-/** Decides which services this host starts, and when their dependencies on other hosts let it. */
+/** Decides which services a command is about, and which of them it gives to this host. */
 
-import {
-  type Dependency,
-  dependenciesOf,
-  type Project,
-  replicasOf,
-  withDependencies,
-} from './project.ts'
+import { companionsOf, type Project } from './project.ts'
+import { admitsHost, isGlobal, pinnedHostOf } from './stack.ts'
 
 export interface ServicePlacement {
   readonly service: string
+  readonly node: string
   readonly nodeName: string
   readonly own: boolean
   readonly state: string
+  readonly hasData: boolean
+  readonly agentDown: boolean
+}
+
+export interface Cluster {
+  readonly placements: readonly ServicePlacement[]
+  /** The names of this host, as a file's constraints may give them. */
+  readonly hostNames: readonly string[]
 }
 
 export const isAssigned = ({ state }: Pick<ServicePlacement, 'state'>): boolean =>
   state !== 'unknown' && state !== 'plain'
 
-/** The services that `starling compose` has given this host. */
+export const isReserved = ({ state }: Pick<ServicePlacement, 'state'>): boolean =>
+  state === 'tentative' || state === 'creating'
+
+/** The services that belong to this host. */
 export const assignedServices = (placements: readonly ServicePlacement[]): string[] =>
   placements.flatMap(({ service, own, state }) => (own && isAssigned({ state }) ? service : []))
 
-/** Chooses the services for a command that names none. `active` are those of the enabled profiles. */
+/**
+ * Chooses the services for an `up` that names none. `active` are those of the enabled profiles, and `mentioned` those
+ * that an option needs. Only a host without services takes the others that no host has.
+ */
 export function defaultServices(
-  active: readonly string[],
-  placements: readonly ServicePlacement[],
+  project: Project,
+  { placements, hostNames }: Cluster,
+  { active, mentioned = [] }: { active: readonly string[]; mentioned?: readonly string[] },
 ): string[] {
-  const assigned = assignedServices(placements)
-  if (assigned.length > 0) return active.filter((name) => assigned.includes(name))
-  return active.filter((name) => {
-    const all = placements.filter(({ service }) => service === name)
-    return all.length === 0 || (all.some(({ own }) => own) && !all.some(isAssigned))
-  })
-}
-
-export interface UnmetDependency extends Dependency {
-  readonly dependent: string
-  readonly service: string
-  /** Undefined if no host has the service. */
-  readonly placement: ServicePlacement | undefined
-  /** `progressing` ends by itself, `idle` needs the operator, and `failed` is final. */
-  readonly outlook: 'progressing' | 'idle' | 'failed'
-}
-
-/** Finds the unmet dependencies of `waiting` on other services. Compose itself orders those among `waiting`. */
-export function findUnmetDependencies(
-  project: Project,
-  waiting: readonly string[],
-  placements: readonly ServicePlacement[],
-): UnmetDependency[] {
-  return waiting.flatMap((dependent) =>
-    dependenciesOf(project, dependent).flatMap(([service, dependency]) => {
-      const definition = project.services.get(service) ?? {}
-      if (waiting.includes(service) || definition.provider || replicasOf(definition) === 0)
-        return []
-      // An agent that has restarted takes a server that was stopped for a job that has completed.
-      const isServer = definition.restart === 'always' || definition.restart === 'unless-stopped'
-      const all = placements.filter((each) => each.service === service)
-      const outlookOf = ({ state }: ServicePlacement) =>
-        outlooks[dependency.condition].get(isServer && state === 'completed' ? 'stopped' : state) ??
-        'idle'
-      // One host is enough, so that a dead one does not hold up the others.
-      const [placement] = all.toSorted(
-        (a, b) => byHope.indexOf(outlookOf(a)) - byHope.indexOf(outlookOf(b)),
-      )
-      const outlook = placement ? outlookOf(placement) : 'idle'
-      if (outlook === 'met' || (dependency.required === false && outlook !== 'progressing'))
-        return []
-      return { ...dependency, dependent, service, placement, outlook }
-    }),
+  const assigned = new Set(
+    assignedServices(placements).filter((name) => project.services.has(name)),
   )
+  const byService = Map.groupBy(placements, ({ service }) => service)
+  const isFree = (name: string): boolean => {
+    const all = byService.get(name) ?? []
+    return all.length === 0 || (all.some(({ own }) => own) && !all.some(isAssigned))
+  }
+  const isChosen = (name: string): boolean => {
+    const service = project.services.get(name) ?? {}
+    if (!admitsHost(service, hostNames)) return false
+    if (assigned.has(name) || isPlacedByFile(project, name)) return true
+    const isWanted = assigned.size === 0 || mentioned.includes(name)
+    return (
+      isWanted &&
+      isFree(name) &&
+      companionsOf(service).every(({ companion }) => isChosen(companion))
+    )
+  }
+  return active.filter(isChosen)
 }
 
-export const startableServices = (
-  project: Project,
-  waiting: readonly string[],
-  unmet: readonly UnmetDependency[],
-): string[] =>
-  waiting.filter((name) => {
-    const needed = withDependencies(project, { names: [name], among: waiting })
-    return !unmet.some(({ dependent }) => needed.includes(dependent))
-  })
-
-type Outlook = UnmetDependency['outlook'] | 'met'
-
-const byHope: readonly Outlook[] = ['met', 'progressing', 'idle', 'failed']
-
-const byState = (states: Readonly<Record<string, Outlook>>) => new Map(Object.entries(states))
-
-/** The health of a container that `starling compose` did not start is `unknown`, and must not block for ever. */
-const outlooks: Readonly<Record<Dependency['condition'], ReadonlyMap<string, Outlook>>> = {
-  service_started: byState({
-    starting: 'met',
-    running: 'met',
-    healthy: 'met',
-    unhealthy: 'met',
-    completed: 'met',
-    unknown: 'met',
-  }),
-  service_healthy: byState({
-    healthy: 'met',
-    unknown: 'met',
-    starting: 'progressing',
-    unhealthy: 'failed',
-    running: 'failed',
-  }),
-  service_completed_successfully: byState({
-    completed: 'met',
-    starting: 'progressing',
-    running: 'progressing',
-    healthy: 'progressing',
-    unhealthy: 'progressing',
-    failed: 'failed',
-  }),
+export function isPlacedByFile({ services }: Project, name: string): boolean {
+  const service = services.get(name) ?? {}
+  return isGlobal(service) || pinnedHostOf(service) !== undefined
 }
+
+/** Of the hosts that take a free service at the same moment, the one with the lowest id keeps it. */
+export const yieldsTo = (rival: ServicePlacement, self: string): boolean =>
+  !rival.own && isAssigned(rival) && (rival.state !== 'tentative' || rival.node < self)

@@ -5,9 +5,13 @@ export interface Project {
   readonly services: ReadonlyMap<string, Service>
   /** By their keys in the file. */
   readonly networks: ReadonlyMap<string, Network>
-  /** True if a volume is external, or has its data elsewhere by its driver's options. */
-  readonly hasLastingVolume?: boolean
+  readonly volumes?: ReadonlyMap<string, object>
+  /** Joins the parts of a container's name. It is `_` with `--compatibility`. */
+  readonly separator?: '-' | '_'
 }
+
+/** Each container has a link for each name of its project, so Docker's memory grows with the square of this number. */
+export const servicesMax = 500
 
 export interface Service {
   readonly image?: string
@@ -26,7 +30,9 @@ export interface Service {
   readonly extra_hosts?: readonly string[]
   readonly uts?: string
   readonly scale?: number
-  readonly deploy?: { readonly replicas?: number }
+  readonly deploy?: Deploy
+  readonly environment?: Readonly<Record<string, string | null>>
+  readonly labels?: Readonly<Record<string, string>>
   readonly mac_address?: string
   readonly links?: readonly string[]
   readonly external_links?: readonly string[]
@@ -40,6 +46,12 @@ export interface Service {
   readonly restart?: string
   readonly volumes_from?: readonly string[]
   readonly read_only?: boolean
+}
+
+export interface Deploy {
+  readonly replicas?: number
+  readonly mode?: string
+  readonly placement?: { readonly constraints?: readonly string[] }
 }
 
 export interface Dependency {
@@ -56,7 +68,7 @@ export interface Attachment {
   readonly mac_address?: string
 }
 
-interface Volume {
+export interface Volume {
   readonly type: string
   readonly source?: string
   readonly target: string
@@ -74,18 +86,39 @@ export interface Network {
 }
 
 export function parseProject(json: string): Project {
-  const { name, services = {}, networks = {}, volumes = {} } = JSON.parse(json)
+  // Compose doubles each `$`, so that it can read its output again.
+  const text = json.replaceAll('$$', () => '$')
+  const { name, services = {}, networks = {}, volumes = {} } = JSON.parse(text)
   return {
     name,
     services: new Map(Object.entries(services)),
     networks: new Map(Object.entries(networks)),
-    hasLastingVolume: Object.values<object>(volumes).some(
-      (each) => 'external' in each || 'driver_opts' in each,
-    ),
+    volumes: new Map(Object.entries(volumes)),
   }
 }
 
 export const replicasOf = ({ scale, deploy }: Service): number => scale ?? deploy?.replicas ?? 1
+
+export const containerNamesOf = (project: Project, name: string): string[] => {
+  const service = project.services.get(name) ?? {}
+  if (service.container_name) return [service.container_name]
+  return Array.from({ length: replicasOf(service) }, (_, at) =>
+    [project.name, name, at + 1].join(project.separator ?? '-'),
+  )
+}
+
+/** Returns the services without which this one cannot even be created, each with the key that says so. */
+export const companionsOf = (service: Service): Record<'key' | 'companion', string>[] => [
+  ...(['network_mode', 'pid', 'ipc'] as const).flatMap((key) => {
+    const [kind, companion] = service[key]?.split(':') ?? []
+    return kind === 'service' && companion ? { key, companion } : []
+  }),
+  ...(service.volumes_from ?? []).flatMap((text) =>
+    text.startsWith('container:')
+      ? []
+      : { key: 'volumes_from', companion: text.replace(/:.*/, '') },
+  ),
+]
 
 export const dependenciesOf = ({ services }: Project, name: string): [string, Dependency][] =>
   Object.entries(services.get(name)?.depends_on ?? {})
@@ -96,7 +129,8 @@ export function withDependencies(
   { names, among }: Record<'names' | 'among', readonly string[]>,
 ): string[] {
   const all = new Set(names)
+  const candidates = new Set(among)
   for (const name of all)
-    for (const [other] of dependenciesOf(project, name)) if (among.includes(other)) all.add(other)
+    for (const [other] of dependenciesOf(project, name)) if (candidates.has(other)) all.add(other)
   return [...all]
 }

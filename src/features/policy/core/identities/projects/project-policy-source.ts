@@ -6,6 +6,7 @@ import {
   isConfined,
   isInternalOnly,
   type NetworkDeclaration,
+  networksLabelKey,
   spanningNetworksOf,
 } from '../../../../../core/addresses/declared-networks.ts'
 import {
@@ -212,17 +213,11 @@ class ProjectPolicySource implements PolicySource {
     const mayBeInternal =
       lease.attachment.door !== 'cni' &&
       this.#base.featureViews.declaredNetworks?.expectedKindOf(lease) === 'internal'
-    const blocks = this.#context.config.pools.map(({ prefix }) => ({ prefix, except: [] }))
-    const toCluster: AllowRule = {
-      peers: [{ kind: 'blocks', blocks }],
-      ports: 'all',
-      by: 'its runtime',
-    }
     return {
       name: displayNameOf(lease),
       identity: undefined,
       ingress: { rules: [], reason },
-      egress: mayBeInternal ? { rules: [toCluster], reason } : openEgress,
+      egress: mayBeInternal ? { rules: [], reason } : openEgress,
     }
   }
 
@@ -313,6 +308,10 @@ function policyOfNetworks(
     const peer = groups.network(name, isDefault ? encodeProjectName(workload) : undefined)
     return { peers: [peer], ports: 'all', by: `the network ${name}` }
   })
+  if (declaration.networks.length === 0) {
+    const closed = { rules, reason: `its label ${networksLabelKey} names no network` }
+    return { ingress: closed, egress: closed }
+  }
   const reason = `a caller must share its network ${names.join(' or ')}`
   return {
     ingress: {

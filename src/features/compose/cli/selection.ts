@@ -1,0 +1,86 @@
+/** Works out which services a command means on this host. */
+
+import { assignedServices, defaultServices } from '../core/plan/placement.ts'
+import { replicasOf, withDependencies } from '../core/plan/project.ts'
+import { admitsHost } from '../core/plan/stack.ts'
+import { composeLabelOf } from '../list-containers.ts'
+import { type Option, serviceIn, servicesNamedIn, valuesOf } from './arguments.ts'
+import type { Findings } from './findings.ts'
+
+export interface Selection {
+  readonly named: readonly string[]
+  /** The services that the command is about. */
+  readonly selected: readonly string[]
+  /** The services that get their first container here. */
+  readonly added: readonly string[]
+  /** All services of this host, after the command. */
+  readonly here: readonly string[]
+  /** The command's options, without those about services that it would start on one host, but not here. */
+  readonly options: readonly Option[]
+}
+
+export const createsServices = (command: string): boolean =>
+  ['up', 'create', 'scale', 'watch'].includes(command)
+
+/** `lost` are the services that another host has taken meanwhile. */
+export function selectServices(found: Findings, lost: readonly string[] = []): Selection {
+  const { invocation, project, placements, hostNames } = found
+  const { command, operands, options } = invocation
+  const named = servicesNamedIn(invocation)
+  const scales = new Map(
+    (command === 'scale' ? operands : valuesOf(options, 'scale')).map((each) => [
+      serviceIn(each),
+      Number(each.replace(/^[^=]*=/, '')),
+    ]),
+  )
+  const serviceOf = (name: string) => project.services.get(name) ?? {}
+  const hasContainers = (name: string) => (scales.get(name) ?? replicasOf(serviceOf(name))) !== 0
+  const assigned = assignedServices(placements).filter((name) => project.services.has(name))
+  const mentioned = [...scales.keys(), ...valuesOf(options, 'exit-code-from')].filter(hasContainers)
+  const selected =
+    named.length > 0 ? named : byDefault(found, mentioned).filter((name) => !lost.includes(name))
+  const creates = createsServices(command)
+  const added = selected.filter(
+    (name) => creates && !assigned.includes(name) && hasContainers(name),
+  )
+  // A service that its constraint has sent away must not come back as a dependency.
+  const staying = assigned.filter((name) => !creates || admitsHost(serviceOf(name), hostNames))
+  const here =
+    command === 'config' ? selected : [...new Set([...staying, ...(creates ? selected : [])])]
+  const present = withDependencies(project, { names: selected, among: here })
+  const onOneHost = withDependencies(project, {
+    names: named.length > 0 ? named : found.active,
+    among: [...project.services.keys()],
+  })
+  const absent = onOneHost.filter((name) => !present.includes(name))
+  return { named, selected, added, here, options: localOptions(options, { present, absent }) }
+}
+
+function byDefault(found: Findings, mentioned: readonly string[]): readonly string[] {
+  const { invocation, project, active, placements, docker } = found
+  if (invocation.command === 'config') return active
+  if (createsServices(invocation.command))
+    return defaultServices(project, found, { active, mentioned })
+  const local = [
+    ...assignedServices(placements),
+    ...docker.containers.map((each) => composeLabelOf(each, 'service')),
+  ]
+  return active.filter((name) => local.includes(name))
+}
+
+/** Compose refuses `--scale` and `--attach` for a service that it is not starting. */
+function localOptions(
+  options: readonly Option[],
+  { present, absent }: Record<'present' | 'absent', readonly string[]>,
+): Option[] {
+  const kept = options.filter(
+    ({ name, value = '' }) =>
+      !(name === 'scale' || name === 'attach') || !absent.includes(serviceIn(value)),
+  )
+  const attachesToNone =
+    valuesOf(options, 'attach').length > 0 && valuesOf(kept, 'attach').length === 0
+  return [
+    ...kept,
+    ...(attachesToNone ? present : []).map((value) => ({ name: 'no-attach', value })),
+  ]
+}

@@ -1,0 +1,103 @@
+/** Derives the problems of this host's Compose projects. */
+
+import { declarationOf, isConfined } from '../../../core/addresses/declared-networks.ts'
+import type { Workload } from '../../../core/addresses/workload.ts'
+import type { NodeId } from '../../../core/records/record.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
+import type { Directory } from './directory.ts'
+import { digestOf } from './list.ts'
+import {
+  type AssignedProject,
+  isDetached,
+  isRunning,
+  type LocalServices,
+} from './local-services.ts'
+import { namesInDocker } from './search-domains.ts'
+
+export interface ClusterSources {
+  readonly directory: Pick<Directory, 'placementsIn' | 'filesOf'>
+  readonly self: NodeId
+  nameOf(node: NodeId): string
+}
+
+const sorted = (texts: readonly string[]): string[] => [...new Set(texts)].sort()
+
+export function findDetached({
+  projects,
+  containers,
+}: Omit<LocalServices, 'reservations'>): Problem[] {
+  const detached = containers.filter((each) => isRunning(each) && isDetached(each, projects))
+  return Array.from(
+    Map.groupBy(detached, ({ project }) => project),
+    ([project, all]) => ({
+      code: 'compose-detached',
+      project,
+      services: sorted(all.map(({ service }) => service)),
+    }),
+  )
+}
+
+export function findUnprotected(
+  projects: readonly AssignedProject[],
+  members: readonly Workload[],
+): Problem[] {
+  const unprotected = members.filter((member) => {
+    const declaration = declarationOf(member)
+    const project = projects.find(({ name }) => name === member.project)
+    return project?.needsIsolation || (declaration && isConfined(declaration))
+  })
+  const names = sorted(unprotected.map(({ project = '' }) => project))
+  return names.length > 0 ? [{ code: 'compose-unprotected', projects: names }] : []
+}
+
+/** A name with a dot reaches Docker before any search domain, and a member's links are fixed at its creation. */
+export function findHiddenNames(workloads: readonly Workload[]): Problem[] {
+  return workloads.flatMap((holder) =>
+    namesInDocker(holder)
+      .filter((name) => name.includes('.'))
+      .flatMap((name): Problem[] => {
+        const shared = declarationOf(holder)?.networks.map((network) => network.name) ?? []
+        const misled = workloads.filter((client) => {
+          const { networks, maskedNames = [] } = declarationOf(client) ?? {}
+          const isStranger = networks?.every((network) => !shared.includes(network.name))
+          return isStranger && client.project !== holder.project && !maskedNames.includes(name)
+        })
+        const projects = sorted(misled.map(({ project = '' }) => project))
+        return projects.length > 0
+          ? [{ code: 'compose-name-hidden', name, container: holder.name ?? '', projects }]
+          : []
+      }),
+  )
+}
+
+export function findSeparateData(
+  { name: project }: AssignedProject,
+  { directory, self, nameOf }: ClusterSources,
+): Problem[] {
+  const copies = directory
+    .placementsIn(project)
+    .filter(({ hasData, state }) => hasData && state !== 'host-down')
+  return [...Map.groupBy(copies, ({ service }) => service)].flatMap(([service, all]): Problem[] => {
+    if (all.length < 2 || !all.some(({ node }) => node === self)) return []
+    const nodes = all.map(({ node }) => nameOf(node)).sort()
+    return [{ code: 'compose-separate-data', project, service, nodes }]
+  })
+}
+
+export function findDifferingFiles(
+  { name: project, file }: AssignedProject,
+  { directory, nameOf }: ClusterSources,
+): Problem[] {
+  const ours = file?.services.map((each) => ({ ...each, key: digestOf(each.name) })) ?? []
+  const differences = directory
+    .filesOf(project)
+    .flatMap(({ node, networks }) =>
+      ours
+        .filter((each) => (networks.get(each.key) ?? each.networks) !== each.networks)
+        .map(({ name }) => ({ name, node })),
+    )
+  if (differences.length === 0) return []
+  const services = sorted(differences.map(({ name }) => name))
+  const nodes = sorted(differences.map(({ node }) => nameOf(node)))
+  return [{ code: 'compose-files-differ', project, services, nodes }]
+}
