@@ -68,23 +68,31 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     })
   }
   const sweep = async (project: string, engine: DockerClient): Promise<void> => {
+    // What is declared during the listing may be missing from it.
+    const declared = store.containers.filter((each) => each.project === project)
+    const names = await files.namesOf(project)
     const listed = await listContainers(engine)
     const macs = new Set(listed.map((each) => fixedMacOf(listedDeclarationOf(each))))
     const mounted = new Set(listed.flatMap(mountedNamesOf))
-    store.containers = store.containers.filter(
-      (each) => each.project !== project || macs.has(each.mac),
+    await discard(
+      declared.filter(({ mac }) => !macs.has(mac)),
+      names.filter((name) => !mounted.has(name)),
     )
-    await files.remove(project, (name) => !mounted.has(name))
   }
+  const discard = (containers: readonly DeclaredContainer[], names: readonly string[]) =>
+    write(async () => {
+      store.containers = store.containers.filter((each) => !containers.includes(each))
+      tellCore()
+      await Promise.all([files.remove(names), store.save()])
+    })
   // A service's files wait for the project's next command, because Watchtower removes a container before it copies it.
   const handleRemoved = (container: ListedContainer): void => {
     const declared = store.containers.find(({ id, oneOff }) => oneOff && id === container.Id)
     if (!declared) return
-    write(async () => {
-      store.containers = store.containers.filter((each) => each !== declared)
-      await files.remove(declared.project, (name) => mountedNamesOf(container).includes(name))
-      await store.save()
-    }).catch(warn)
+    // `volumes_from` may have given it the files of another container too.
+    const prefix = `compose-${declared.project}.${declared.service}.run.`
+    const names = mountedNamesOf(container).filter((name) => name.startsWith(prefix))
+    discard([declared], names).catch(warn)
   }
   const tracker: ContainerTracker = new ContainerTracker({
     clock,
@@ -115,7 +123,12 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     const declared = store.containerWith(mac)
     // Another tool may just have created a member, whose label decides what this container may do at first.
     if (!declared) await tracker.settle()
-    return declared && workloadOf(declared)
+    const hasTwin = async (): Promise<boolean> => {
+      await tracker.settle()
+      const all = tracker.containers?.filter(({ declaration }) => fixedMacOf(declaration) === mac)
+      return (all?.length ?? 0) > 1
+    }
+    return declared && { workload: workloadOf(declared), hasTwin }
   }
   offers.prepareDockerStart = async (lease) => {
     await Promise.all([searchOrder.handleContainerStart(lease), updateOwnName(lease)])
@@ -130,16 +143,19 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       directoryOnHost ??= tracker.engine && (await pathOnHost(config.stateDir, tracker.engine))
       return directoryOnHost
     },
-    assign: (request) =>
-      write(async () => {
-        const { project, mounts, remove, reservation } = request
+    unfinishedOf: (project) =>
+      store.projects.find(({ name }) => name === project)?.unfinished ?? [],
+    async assign(request) {
+      const { project, mounts, remove, reservation } = request
+      await write(async () => {
         store.assign(request)
         if (reservation) reservations.set(project, reservation)
         tellCore()
-        if (tracker.engine && (request.sweep || remove.length > 0))
-          await sweep(project, tracker.engine)
         await Promise.all([files.write(project, mounts), store.save()])
-      }),
+      })
+      if (tracker.engine && (request.sweep || remove.length > 0))
+        await sweep(project, tracker.engine).catch(warn)
+    },
   }
   return {
     async close() {

@@ -22,6 +22,7 @@ declare module '../../ports/offers.ts' {
       settle(): Promise<void>
       /** Undefined until Docker has answered. */
       directoryOnHost(): Promise<string | undefined>
+      unfinishedOf(project: string): readonly string[]
       assign(request: AssignComposeRequest): Promise<void>
     }
   }
@@ -52,6 +53,7 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
         internalNetworks: networks.filter((network) =>
           compose.isInternal({ network, project, isInDocker: existingNetworks.includes(network) }),
         ),
+        unfinished: host.unfinishedOf(project),
         foreignNames: compose.foreignNamesFor(project),
         unprotected: compose.whyUnprotected() ?? '',
         complete: compose.isComplete && directory !== '',

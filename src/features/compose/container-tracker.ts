@@ -5,10 +5,10 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { DockerClient, DockerEvent } from '../docker/docker-client.ts'
 import type { DockerObserver } from '../docker/docker-event-watcher.ts'
 import { composeLabelKey } from '../docker/workload.ts'
-import { isDataMount } from './core/data-mounts.ts'
 import type { ComposeContainer, ContainerState } from './core/local-services.ts'
 import {
   composeLabelOf,
+  dataMountsOf,
   type ListedContainer,
   listContainers,
   listedDeclarationOf,
@@ -70,6 +70,8 @@ export class ContainerTracker implements DockerObserver {
   handleDisconnected(): void {
     this.engine = undefined
     this.#stopTimer()
+    // The next dockerd would answer that request only after it has started its containers.
+    this.#listing = Promise.resolve()
     this.#deps.onChange()
   }
 
@@ -126,9 +128,7 @@ const describe = (listed: ListedContainer, phase: Phase | undefined): ComposeCon
   isOneOff: composeLabelOf(listed, 'oneoff') === 'True',
   declaration: listedDeclarationOf(listed),
   state: stateOf(listed, phase),
-  hasData: (listed.Mounts ?? []).some(({ Type, Source, Destination, RW }) =>
-    isDataMount({ type: Type, source: Source, target: Destination, read_only: !RW }),
-  ),
+  hasData: dataMountsOf(listed).length > 0,
 })
 
 /** Reads a status such as `Up 5 seconds (healthy)` or `Exited (0) 2 days ago`. */

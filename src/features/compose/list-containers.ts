@@ -8,6 +8,7 @@ import {
 } from '../../core/addresses/declared-networks.ts'
 import type { DockerClient } from '../docker/docker-client.ts'
 import { composeLabelKey } from '../docker/workload.ts'
+import { isDataMount } from './core/data-mounts.ts'
 
 export interface ListedContainer {
   readonly Id: string
@@ -45,3 +46,8 @@ export const listedDeclarationOf = ({ Labels }: ListedContainer): NetworkDeclara
 
 export const mountedNamesOf = ({ Mounts }: ListedContainer): string[] =>
   (Mounts ?? []).map(({ Source }) => basename(Source))
+
+export const dataMountsOf = ({ Mounts }: ListedContainer): ListedMount[] =>
+  (Mounts ?? []).filter(({ Type, Source, Destination, RW }) =>
+    isDataMount({ type: Type, source: Source, target: Destination, read_only: !RW }),
+  )

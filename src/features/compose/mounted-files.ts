@@ -34,7 +34,7 @@ export class MountedFiles {
   }
 
   async write(project: string, files: readonly MountedFileInfo[]): Promise<void> {
-    this.#searchOrders.delete(project)
+    if (files.length > 0) this.#searchOrders.delete(project)
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
       if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
@@ -47,11 +47,14 @@ export class MountedFiles {
     await Promise.all(writes)
   }
 
-  /** Removes those of a project's files whose names `isUnused` accepts. */
-  async remove(project: string, isUnused: (name: string) => boolean): Promise<void> {
-    this.#searchOrders.delete(project)
-    for (const path of await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)) {
-      if (!isUnused(basename(path))) continue
+  async namesOf(project: string): Promise<string[]> {
+    const paths = await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)
+    return paths.map((path) => basename(path))
+  }
+
+  async remove(names: readonly string[]): Promise<void> {
+    if (names.length > 0) this.#searchOrders.clear()
+    for (const path of names.map((name) => join(this.#directory, name))) {
       this.#macByPath.delete(path)
       await rm(path, { force: true, recursive: true })
     }

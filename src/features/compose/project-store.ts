@@ -84,7 +84,11 @@ export class ProjectStore {
       ? joinFiles(file, { before, services })
       : (before ?? { members: [], needsIsolation: false })
     const others = this.projects.filter((each) => each !== before)
-    this.projects = services.length > 0 ? [...others, { ...facts, name, services }] : others
+    const unfinished = (file?.wanted ?? before?.unfinished ?? []).filter(
+      (each) => !services.includes(each) && !remove.includes(each),
+    )
+    this.projects =
+      services.length > 0 ? [...others, { ...facts, name, services, unfinished }] : others
   }
 }
 
@@ -104,7 +108,8 @@ function joinFiles(
         ...(earlier?.file?.services.filter(({ name }) => others.includes(name)) ?? []),
       ],
       internalNetworks: [
-        ...new Set([...file.internalNetworks, ...(earlier?.file?.internalNetworks ?? [])]),
+        ...file.internalNetworks,
+        ...(earlier?.file?.internalNetworks.filter((name) => !file.networks.includes(name)) ?? []),
       ],
     },
   }

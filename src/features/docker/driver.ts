@@ -28,8 +28,14 @@ export interface IpamDriverDeps {
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: ContainerStartGate | undefined
-  /** Describes the container with this MAC address, if that is known before its start. */
-  readonly findDeclared?: ((mac: string) => Promise<Workload | undefined>) | undefined
+  readonly findDeclared?: ((mac: string) => Promise<DeclaredStart | undefined>) | undefined
+}
+
+/** A container that is known by its MAC address before it starts. */
+export interface DeclaredStart {
+  readonly workload: Workload
+  /** True if another container has the same MAC address, as after an interrupted recreation. */
+  hasTwin(): Promise<boolean>
 }
 
 /** Creates the request handlers, keyed by the method name in the URL path. */
@@ -139,14 +145,11 @@ class Driver {
       ifname: '',
     }
     const name = readStringField(options, dockerOptions.name)
-    const workload = await this.#deps.findDeclared?.(mac)
+    const declared = await this.#deps.findDeclared?.(mac)
+    const workload = declared?.workload
     const [earlier] = this.#agentControl.view().ipam.of(attachment)
-    // A declared container keeps its MAC address, so the lease is from an earlier run, or from the container it replaces.
-    const isOutdated = earlier && workload && !requested
-    if (isOutdated && !(await this.#releaseIfUnresponsive(earlier.address)))
-      throw new IpamDriverError(
-        `another container still runs with the MAC address ${mac}: run starling compose up -d`,
-      )
+    const isOutdated = earlier && declared && !requested
+    if (isOutdated) await this.#endEarlierRun(earlier, declared)
     const isRepeated = earlier && !isOutdated
     const lease = await this.#allocate(requested, {
       attachment,
@@ -191,6 +194,19 @@ class Driver {
     }
     leasesOrThrow(await this.#agentControl.command({ type: 'release', attachment, address }))
     return {}
+  }
+
+  /** A declared container keeps its MAC address, so Docker has failed to release this lease, or a twin runs with it. */
+  async #endEarlierRun(
+    { attachment, address, mac }: Lease,
+    declared: DeclaredStart,
+  ): Promise<void> {
+    if (!(await declared.hasTwin()))
+      await this.#agentControl.command({ type: 'release', attachment, address })
+    else if (!(await this.#releaseIfUnresponsive(address)))
+      throw new IpamDriverError(
+        `another container runs with the MAC address ${mac}: remove one of them, or run starling compose up -d`,
+      )
   }
 
   async #allocate(

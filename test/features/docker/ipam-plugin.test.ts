@@ -38,6 +38,7 @@ const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress'
 
 let socket = ''
 let sockets = 0
+let hasTwin = false
 let agentControl: FakeAgentControl
 let listener: ClosableListener | undefined
 const reports: ProblemReport[] = []
@@ -59,7 +60,8 @@ async function open(clock: Clock = realClock): Promise<void> {
     agentControl,
     findUnresponsive: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
-    findDeclared: async (each) => (each === declaredMac ? declared : undefined),
+    findDeclared: async (each) =>
+      each === declaredMac ? { workload: declared, hasTwin: async () => hasTwin } : undefined,
     clock,
     reportProblem: (report) => reports.push(report),
   })
@@ -285,13 +287,15 @@ describe('the driver', () => {
     assert.deepEqual(first.request.workload, declared)
     assert.deepEqual(first.request.naming?.names, ['shop-db-1', 'db.shop'])
     const again = { PoolID: pool, Options: macOption(declaredMac) }
-    await refused('RequestAddress', again, /another container still runs/)
-    silent.add(String(Address).replace(/\/.*/, ''))
     await done('RequestAddress', again)
     assert.deepEqual(
       agentControl.commands.map(({ type }) => type),
       ['allocate', 'release', 'allocate'],
     )
+    hasTwin = true
+    await refused('RequestAddress', again, /another container runs with the MAC address/)
+    silent.add(String(Address).replace(/\/.*/, ''))
+    await done('RequestAddress', again)
   })
 
   test('recognises a call that Docker repeats without its contents', async () => {

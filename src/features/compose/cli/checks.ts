@@ -69,12 +69,12 @@ export async function confirmSecondCopies(found: Findings, selection: Selection)
 
 function findSecondCopies(
   { invocation, project, placements }: Findings,
-  { selected, added }: Selection,
+  { present, added }: Selection,
 ): { service: string; text: string; isNew: boolean }[] {
   const isRun = invocation.command === 'run'
-  if (!isRun && !createsServices(invocation.command)) return []
+  if (invocation.command === 'config' || invocation.command === 'restart') return []
   const assigned = assignedServices(placements)
-  return selected.flatMap((service) => {
+  return present.flatMap((service) => {
     const written = project.services.get(service) ?? {}
     const others = placements.filter((each) => each.service === service && !each.own)
     const keepsData = hasData(written) || others.some((each) => each.hasData)

@@ -75,8 +75,9 @@ export class DockerCompose {
   #spawn(call: ComposeCall, [stdin, ...outputs]: ('inherit' | 'pipe')[]): ChildProcess {
     const { words, variables, socket, input = this.#input } = call
     const host = socket ? [`--host=unix://${socket}`] : []
-    const all = [...(isUnderNohup ? ['docker'] : []), ...host, 'compose', ...words]
-    const child = spawn(isUnderNohup ? 'nohup' : 'docker', all, {
+    const ignoreHangup = isUnderNohup ? ['-c', 'trap "" HUP; exec docker "$@"', 'docker'] : []
+    const all = [...ignoreHangup, ...host, 'compose', ...words]
+    const child = spawn(isUnderNohup ? '/bin/sh' : 'docker', all, {
       stdio: [input ? 'pipe' : stdin, ...outputs],
       env: { ...operatorsEnvironment(), ...variables },
     })

@@ -20,6 +20,8 @@ export interface LoadedProject {
   readonly project: Project
   /** The services of the enabled profiles. */
   readonly active: readonly string[]
+  /** False if `project` may lack the services of other profiles. */
+  readonly isWhole: boolean
   readonly variables: ComposeVariables
   /** Reads the project as before, with more options and variables. */
   readAgain(extra: ComposeCall): Promise<Project>
@@ -45,6 +47,8 @@ export async function loadProject(
       ['--profile=*', 'config'],
       // A service that does not run here may lack its env_file.
       ['--profile=*', 'config', '--no-env-resolution'],
+      // The services of two profiles may have the same container_name.
+      ['--profile=*', 'config', '--no-consistency'],
       ofNamed,
     ]),
     readVariables(compose, globals),
@@ -57,12 +61,14 @@ export async function loadProject(
   // Compose says what is wrong with the name.
   if (!named.every((name) => whole.services.has(name))) await read(ofNamed)
   const isWhole = words !== ofNamed
-  const hasProfiles = !isWhole || whole.services.values().some(({ profiles }) => profiles)
-  const enabled = hasProfiles ? await read(isWhole ? words.slice(1) : ['config']) : whole
+  const isChecked = isWhole && !words.includes('--no-consistency')
+  const isAllEnabled = isChecked && whole.services.values().every(({ profiles }) => !profiles)
+  const enabled = isAllEnabled ? whole : await read(isChecked ? words.slice(1) : ['config'])
   const isCompatible = hasFlag(globals, 'compatibility') || isTrue(variables.COMPOSE_COMPATIBILITY)
   return {
     project: { ...joinProjects(whole, enabled), separator: isCompatible ? '_' : '-' },
     active: [...enabled.services.keys()],
+    isWhole,
     variables,
     readAgain: (extra) => read(words, extra),
   }
@@ -74,7 +80,7 @@ export const findPipe = (globals: readonly Option[]): string | undefined =>
   )
 
 /** `call` has any further global options, and then the word `config` with its own. */
-export function readProject(
+export async function readProject(
   compose: DockerCompose,
   { globals, command, options }: Invocation,
   call: ComposeCall,
@@ -82,8 +88,18 @@ export function readProject(
   // With --compatibility, `config` would leave out the networks' names, and the default network.
   const before = toWords(withoutOptions(globals, 'dry-run', 'compatibility'))
   const after = toWords(command === 'config' ? onlyOptions(options, 'no-consistency') : [])
-  const words = call.words.toSpliced(call.words.indexOf('config') + 1, 0, '--format=json', ...after)
-  return compose.capture({ ...call, words: [...before, ...words] }).then(parseProject)
+  const printAs = (format: string) => {
+    const at = call.words.indexOf('config') + 1
+    const words = [...before, ...call.words.toSpliced(at, 0, `--format=${format}`, ...after)]
+    return compose.capture({ ...call, words })
+  }
+  const json = await printAs('json').catch(async (thrown) => {
+    // Compose cannot print all keys as JSON, such as a path in `build.ssh`.
+    if (!(thrown instanceof ComposeExit && thrown.message.includes('MarshalJSON'))) throw thrown
+    const { default: yaml } = await import('yaml')
+    return JSON.stringify(yaml.parse(await printAs('yaml')))
+  })
+  return parseProject(json)
 }
 
 /** Returns the result of the first attempt that Compose accepts, or the last one's error. */

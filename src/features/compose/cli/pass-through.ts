@@ -6,6 +6,8 @@ import { CommandError } from '../../../cli/session.ts'
 import { compareStrings } from '../../../core/text/compare-strings.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { CodedError } from '../../../ports/errors.ts'
+import { createDockerClient } from '../../docker/docker-client.ts'
+import { composeLabelKey } from '../../docker/workload.ts'
 import { hasLastingData } from '../core/plan/limits.ts'
 import type { ServicePlacement } from '../core/plan/placement.ts'
 import type { Project } from '../core/plan/project.ts'
@@ -14,6 +16,7 @@ import {
   placementsElsewhere,
   stateAndHealthOf,
 } from '../core/plan/whereabouts.ts'
+import { dataMountsOf, listContainers } from '../list-containers.ts'
 import { hasAnyFlag, hasFlag, isDryRun, servicesNamedIn, valuesOf } from './arguments.ts'
 import { readVariables } from './compose-variables.ts'
 import { ComposeExit } from './docker-compose.ts'
@@ -77,13 +80,13 @@ async function remove(context: CommandContext, run: () => Promise<void>): Promis
   if (missing) throw new CommandError('unreachable', missing)
   const located = await locate(context)
   describeWhereabouts(placementsOfNamed(context, located)).forEach(printNotice)
+  const isEmptied =
+    removesVolumes && located && (await isEmptiedByDown(context, located).catch(ignoreRefusal))
   compose.interruption.throwIfAborted()
   await run()
   if (!located || isDryRun(invocation)) return
   const { name, project } = located
-  // Without its file, a project's data is unknown.
-  const emptied =
-    removesVolumes && project && !hasLastingData(project) ? [...project.services.keys()] : []
+  const emptied = isEmptied ? [...(project?.services.keys() ?? [])] : []
   const services = isDown && operands.length > 0 ? operands : emptied
   const orphans = isDown ? await findRemovedOrphans(context, located) : []
   const change = agent.assign({ project: name, remove: [...services, ...orphans], sweep: true })
@@ -94,15 +97,31 @@ async function findRemovedOrphans(
   { invocation, compose }: CommandContext,
   { project, placements }: Located,
 ): Promise<string[]> {
-  const { globals } = invocation
   if (!project || worksByName({ invocation })) return []
   if (placements.every(({ own, service }) => !own || project.services.has(service))) return []
-  // A service of another profile is no orphan.
-  const [whole, variables] = await Promise.all([
-    readProject(compose, invocation, { words: ['--profile=*', 'config'] }).catch(ignoreRefusal),
-    readVariables(compose, globals),
-  ])
-  return whole ? removedOrphans({ invocation, project: whole, variables, placements }) : []
+  const words = ['--profile=*', 'config', '--no-consistency']
+  const whole = await readProject(compose, invocation, { words }).catch(ignoreRefusal)
+  // `down` reads its variable before any `.env`.
+  const variables = process.env
+  return whole
+    ? removedOrphans({ invocation, project: whole, isWhole: true, variables, placements })
+    : []
+}
+
+/** True if `down --volumes` leaves none of the project's data. The file may be another project's if Compose ignores it. */
+async function isEmptiedByDown(
+  context: CommandContext,
+  { name, project }: Located,
+): Promise<boolean> {
+  if (!project || hasLastingData(project)) return false
+  if (!worksByName(context)) return true
+  const engine = createDockerClient(`unix://${await findDockerSocket()}`)
+  const containers = await listContainers(engine, {
+    label: [`${composeLabelKey('project')}=${name}`],
+  })
+  return (
+    containers.length > 0 && !containers.flatMap(dataMountsOf).some(({ Type }) => Type === 'bind')
+  )
 }
 
 function list(

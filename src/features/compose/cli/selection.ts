@@ -4,7 +4,7 @@ import { assignedServices, defaultServices } from '../core/plan/placement.ts'
 import { replicasOf, withDependencies } from '../core/plan/project.ts'
 import { admitsHost } from '../core/plan/stack.ts'
 import { composeLabelOf } from '../list-containers.ts'
-import { type Option, serviceIn, servicesNamedIn, valuesOf } from './arguments.ts'
+import { hasFlag, type Option, serviceIn, servicesNamedIn, valuesOf } from './arguments.ts'
 import type { Findings } from './findings.ts'
 
 export interface Selection {
@@ -13,6 +13,8 @@ export interface Selection {
   readonly selected: readonly string[]
   /** The services that get their first container here. */
   readonly added: readonly string[]
+  /** The selected services, with the dependencies that Compose starts for them here. */
+  readonly present: readonly string[]
   /** All services of this host, after the command. */
   readonly here: readonly string[]
   /** The command's options, without those about services that it would start on one host, but not here. */
@@ -36,7 +38,11 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
   const serviceOf = (name: string) => project.services.get(name) ?? {}
   const hasContainers = (name: string) => (scales.get(name) ?? replicasOf(serviceOf(name))) !== 0
   const assigned = assignedServices(placements).filter((name) => project.services.has(name))
-  const mentioned = [...scales.keys(), ...valuesOf(options, 'exit-code-from')].filter(hasContainers)
+  const mentioned = [
+    ...scales.keys(),
+    ...valuesOf(options, 'exit-code-from'),
+    ...found.survey.unfinished,
+  ].filter(hasContainers)
   const selected =
     named.length > 0 ? named : byDefault(found, mentioned).filter((name) => !lost.includes(name))
   const creates = createsServices(command)
@@ -47,13 +53,21 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
   const staying = assigned.filter((name) => !creates || admitsHost(serviceOf(name), hostNames))
   const here =
     command === 'config' ? selected : [...new Set([...staying, ...(creates ? selected : [])])]
-  const present = withDependencies(project, { names: selected, among: here })
+  const among = hasFlag(options, 'no-deps') ? [] : here
+  const present = withDependencies(project, { names: selected, among })
   const onOneHost = withDependencies(project, {
     names: named.length > 0 ? named : found.active,
-    among: [...project.services.keys()],
+    among: hasFlag(options, 'no-deps') ? [] : [...project.services.keys()],
   })
   const absent = onOneHost.filter((name) => !present.includes(name))
-  return { named, selected, added, here, options: localOptions(options, { present, absent }) }
+  return {
+    named,
+    selected,
+    added,
+    present,
+    here,
+    options: localOptions(options, { present, absent }),
+  }
 }
 
 function byDefault(found: Findings, mentioned: readonly string[]): readonly string[] {

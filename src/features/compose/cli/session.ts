@@ -42,11 +42,13 @@ export class Session implements AsyncDisposable {
   /** Writes the override, starts the proxy, and tells the agent of the file and the existing containers. */
   async prepare(reservation: Reservation): Promise<void> {
     const { plan, project, agent, invocation, docker, survey } = this.found
-    const { here, selected } = this.selection
+    const { here, selected, added } = this.selection
     const overridePath = await this.writeOverride()
     const needsIsolation = protectionOf(this.found, this.selection) !== undefined
+    const isFree = (name: string) => !this.found.placements.some(({ service }) => service === name)
+    const wanted = [...new Set([...added, ...survey.unfinished.filter(isFree)])]
     const file = createsServices(invocation.command)
-      ? { ...summarizeFile(plan), needsIsolation }
+      ? { ...summarizeFile(plan), needsIsolation, wanted }
       : null
     const hooks = new ContainerHooks({
       plan,

@@ -1,6 +1,7 @@
 /** Passes a signal on to Compose, unless Compose has got it too. A second Ctrl-C would kill the containers. */
 
 import { type ChildProcessByStdio, spawn } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { basename } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
@@ -11,8 +12,14 @@ const signals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2']
 /** systemd signals the processes of a unit one after the other. */
 const groupDeliveryMs = 20
 
-/** Node undoes what nohup has done, and only the shell's `_` still tells of it. */
-export const isUnderNohup = basename(process.env._ ?? '') === 'nohup'
+/** Node undoes what nohup has done. Only the shell's `_` still tells of it, or a script that ignores the signal too. */
+export const isUnderNohup = basename(process.env._ ?? '') === 'nohup' || doesParentIgnoreHangup()
+
+function doesParentIgnoreHangup(): boolean {
+  const path = `/proc/${process.ppid}/status`
+  // The lowest bit is that of SIGHUP.
+  return existsSync(path) && /^SigIgn:.*[13579bdf]$/m.test(readFileSync(path, 'utf8'))
+}
 
 export class SignalRelay {
   #witness = startWitness()

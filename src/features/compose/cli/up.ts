@@ -1,7 +1,7 @@
 /** Runs `up`. Compose runs only once, unless some services can start before others. It then creates them all first. */
 
 import { CommandError } from '../../../cli/session.ts'
-import { dependenciesOf, type Project, withDependencies } from '../core/plan/project.ts'
+import { dependenciesOf, type Project } from '../core/plan/project.ts'
 import {
   hasFlag,
   type Option,
@@ -71,8 +71,7 @@ export async function up(session: Session, needed: readonly string[]): Promise<v
  */
 function findDependentsOfJobs({ found, selection }: Session): Project {
   const { project, active } = found
-  const { named, selected, here } = selection
-  const present = withDependencies(project, { names: selected, among: here })
+  const { named, present } = selection
   const dependents = (named.length > 0 ? [] : active).flatMap((name) => {
     const jobs = dependenciesOf(project, name).filter(
       ([job, { condition }]) =>

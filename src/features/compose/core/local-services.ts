@@ -37,6 +37,8 @@ export interface AssignedProject {
   readonly members: readonly string[]
   /** True if the file's networks keep services apart, or from the outside. */
   readonly needsIsolation: boolean
+  /** The services that a command has failed to create. The next `up` takes those that are still free. */
+  readonly unfinished?: readonly string[]
   /** Absent until a command of this version has read the file. */
   readonly file?: {
     readonly services: readonly FileService[]

@@ -24,6 +24,7 @@ export interface ComposeProjectResponse {
   readonly complete: boolean
   readonly directory: string
   readonly foreignNames: readonly string[]
+  readonly unfinished: readonly string[]
 }
 
 export interface PlacementInfo {
@@ -68,6 +69,8 @@ export interface ComposeFileInfo {
   readonly needsIsolation: boolean
   readonly services: readonly FileServiceInfo[]
   readonly internalNetworks: readonly string[]
+  readonly networks: readonly string[]
+  readonly wanted: readonly string[]
 }
 
 export interface FileServiceInfo {

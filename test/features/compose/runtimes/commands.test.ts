@@ -169,6 +169,40 @@ test('the commands of Compose across two hosts', (t) =>
       assert.match(await other.run(h1, '-p flags restart web'), /flags-web-1 +Started/)
     })
 
+    await t.test('an up that has failed halfway can be repeated', async () => {
+      await using shop = await folder('half').write({
+        services: { db: {}, api: { container_name: 'taken', depends_on: ['db'] } },
+      })
+      await h1.sh('docker create --name taken stand-in')
+      await assert.rejects(shop.run(h1, 'up -d'), /already in use/)
+      await h1.sh('docker rm taken')
+      await shop.run(h1, 'up -d')
+      assert.equal(await shop.services(h1), 'api db')
+      await shop.run(h1, 'down api')
+      await shop.run(h1, 'up -d')
+      assert.equal(await shop.services(h1), 'db')
+    })
+
+    await t.test(
+      'a service of another profile is no orphan, and any file that Compose runs is read',
+      async () => {
+        await using shop = await folder('kinds').write({
+          services: {
+            web: { build: { context: '.', ssh: ['key=/root/key'] } },
+            db: { profiles: ['live'], container_name: 'store' },
+            fake: { profiles: ['test'], container_name: 'store' },
+          },
+        })
+        await Promise.all([shop.run(h1, 'up -d web'), shop.run(h2, 'up -d db')])
+        await h2.write('/root/kinds/.env', 'COMPOSE_REMOVE_ORPHANS=1')
+        await shop.run(h2, 'up -d')
+        assert.equal(await shop.services(h2), 'db')
+        await shop.write({ services: { web: {} } })
+        await shop.run(h2, 'up -d')
+        assert.equal(await shop.services(h2, '-a'), '')
+      },
+    )
+
     await t.test("users' text stays text", async () => {
       await onBoth(async (host) => {
         await using shop = await new ProjectFolder('text', [host]).write({

@@ -120,9 +120,10 @@ test('a project across two hosts', (t) =>
         const before = await onBoth((each) => each.sh('docker ps -aq'))
         await onBoth((each) => compose(each, 'up -d'))
         assert.deepEqual(await onBoth((each) => each.sh('docker ps -aq')), before)
+        // During a health check, runc has the container's variables in a file.
         assert.equal(
           await h2.sh(
-            `grep -rl ${secret} /var/lib/starling /run/starling /tmp || ls -A shop | xargs`,
+            `grep -rl --exclude='runc-*' ${secret} /var/lib/starling /run/starling /tmp || ls -A shop | xargs`,
           ),
           '.env compose.yaml',
         )

@@ -43,6 +43,17 @@ test('the second day of a project', (t) =>
       const steps = [
         () => shop.run(h1, 'restart'),
         () => h1.sh('docker restart shop-api-1 shop-fixed-1'),
+        () => h1.sh('docker stop shop-api-1 shop-fixed-1; docker start shop-fixed-1 shop-api-1'),
+        () =>
+          h1
+            .sh("kill -9 $(docker inspect -f '{{.State.Pid}}' shop-api-1)")
+            .then(() =>
+              eventually(
+                h1,
+                "docker inspect -f '{{.RestartCount}} {{.State.Status}}' shop-api-1",
+                /1 running/,
+              ),
+            ),
         () => shop.run(h1, 'up -d --force-recreate'),
         () => shop.run(h1, 'down').then(() => shop.run(h1, 'up -d')),
         () => h1.boot().then(() => eventually(h1, 'docker ps -q | wc -l', /2/)),
@@ -103,7 +114,11 @@ test('the second day of a project', (t) =>
 
     await t.test('a second database needs consent, and stays in sight', async () => {
       await using shop = await folder('data').write({
-        services: { web: {}, db: { volumes: ['data:/data'] } },
+        services: {
+          web: {},
+          db: { volumes: ['data:/data'] },
+          api: { depends_on: ['db'], profiles: ['api'] },
+        },
         volumes: { data: {} },
       })
       await shop.run(h1, 'up -d --scale db=0')
@@ -118,6 +133,10 @@ test('the second day of a project', (t) =>
       assert.equal(declined.exitCode, 1)
       assert.equal(await shop.services(h1, '-a'), 'web')
       assert.equal((await shop.runInTerminal(h1, 'up -d db', 'y')).exitCode, 0)
+      assert.match(
+        await shop.run(h1, 'run --rm -T api true'),
+        new RegExp(`db is also on ${name2}, with separate volumes`),
+      )
       const fix = /run (starling .* down db);/.exec(await adviceFor(h1, 'compose-separate-data'))
       assert.match(await eventually(h2, 'starling status', /separate volumes/), /^OK .*note/s)
       await eventually(h1, 'starling status --cluster')

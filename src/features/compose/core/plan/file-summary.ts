@@ -12,6 +12,7 @@ export const hasData = ({ volumes = [] }: Service): boolean => volumes.some(isDa
 export function summarizeFile({ project, members, host }: Plan): {
   members: string[]
   services: FileService[]
+  networks: string[]
   internalNetworks: string[]
 } {
   const describeNetwork = (key: string): string => {
@@ -31,6 +32,7 @@ export function summarizeFile({ project, members, host }: Plan): {
       hasData: hasData(service),
       isGlobal: isGlobal(service),
     })),
+    networks: Array.from(project.networks.values(), ({ name }) => name),
     // A network that is internal only because another project says so is left out, or it would stay so for ever.
     internalNetworks: [...project.networks.values()].flatMap(({ name, external, internal }) =>
       (external ? host.dockerNetworks.get(name)?.internal : internal) ? name : [],

@@ -31,7 +31,7 @@ export const assignedServices = (placements: readonly ServicePlacement[]): strin
 
 /**
  * Chooses the services for an `up` that names none. `active` are those of the enabled profiles, and `mentioned` those
- * that an option needs. Only a host without services takes the others that no host has.
+ * that an option needs, or that an earlier command has failed to create. Only a host without services takes the others that no host has.
  */
 export function defaultServices(
   project: Project,

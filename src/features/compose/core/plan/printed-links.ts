@@ -9,6 +9,9 @@ import { toYaml } from './override.ts'
 
 export const placeholderLink = linkToTheAgent('placeholder')
 
+/** For all services together. Compose refuses a file whose references stand for many more items. */
+export const printedLinksMax = 400_000
+
 export const printedLinksOf = (plan: Plan): string[] =>
   namesForTheAgent(plan, plan.members).map(linkToTheAgent)
 
