@@ -182,12 +182,14 @@ function linksOf(
   { links = [], external_links = [] }: Service,
   project: Project,
 ): (readonly [string, string])[] {
+  const { separator = '-' } = project
   const toContainers = links.flatMap((link) => {
     const [target = '', alias = target] = link.split(':')
     const { container_name } = project.services.get(target) ?? {}
-    // With --compatibility, the container's name has underscores.
-    const generated = ['-', '_'].map((separator) => [project.name, target, 1].join(separator))
-    const aliases = [alias, `${target}-1`, container_name && generated[0]].filter(
+    // The container's name has underscores if its own host has used --compatibility.
+    const generated = ['-', '_'].map((each) => [project.name, target, 1].join(each))
+    const numbered = [target, 1].join(separator)
+    const aliases = [alias, numbered, container_name && project.name + separator + numbered].filter(
       (each) => each && each !== target,
     )
     return (container_name ? [container_name] : generated).flatMap((container) =>
