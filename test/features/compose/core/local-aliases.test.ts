@@ -50,6 +50,18 @@ test('a name is found on the first shared network that has it, and a link goes b
   )
 })
 
+test("on a network that is left to Docker, a link leads to Docker's own name", () => {
+  const plan = planOf(
+    {
+      web: { networks: { default: null, lan: { aliases: ['db'] } } },
+      db: { networks: { lan: null } },
+    },
+    { lan: { driver: 'macvlan' } },
+  )
+  const [web = assert.fail()] = plan.members
+  assert.ok(localLinksOf(plan, web, 'shop_lan').includes(`db:db.${localDomainOfMember(plan, web)}`))
+})
+
 test('a name with a colon gets no link, which Docker would refuse', () => {
   const plan = planOf({ db: { networks: { default: { aliases: ['db:5432'] } } } })
   assert.deepEqual(namesForTheAgent(plan, plan.members), ['db'])

@@ -11,6 +11,7 @@ import {
   warningsAbout,
 } from '../../../../src/features/compose/core/plan/limits.ts'
 import { formatHosts, formatResolvConf } from '../../../../src/features/compose/core/plan/mounts.ts'
+import { planNetworks } from '../../../../src/features/compose/core/plan/networks.ts'
 import {
   formatOverride,
   isSameProject,
@@ -211,4 +212,13 @@ test('a printed file has its links once, and gives them to each service', () => 
   assert.deepEqual(parse(yaml), { a: expected, b: expected })
   assert.equal(yaml.match(/nowhere:db/g)?.length, 1)
   assert.deepEqual(JSON.parse(fillInLinks(JSON.stringify(service), links)), expected)
+})
+
+test("with --compatibility, a link's numbered names have underscores", () => {
+  const { project, host } = planOf({ web: { links: ['db'] }, db: { container_name: 'store' } })
+  const [web] = planNetworks({ ...project, separator: '_' }, host).members
+  assert.deepEqual(
+    web?.declaration.links?.map(([alias]) => alias),
+    ['db_1', 'shop_db_1'],
+  )
 })

@@ -32,6 +32,8 @@ export interface Container {
   readonly addresses: ReadonlyMap<string, string>
   readonly names: readonly string[]
   readonly ports: readonly string[]
+  /** True if its `mac_address` is on another network than starling's. */
+  readonly hasMacElsewhere: boolean
 }
 
 interface Observation {
@@ -78,8 +80,8 @@ interface Inspected {
   Id: string
   Name: string
   Created: string
-  Config: { Hostname: string; Labels: Record<string, string> }
-  HostConfig: { PortBindings: Record<string, { HostPort: string }[]> | null }
+  Config: { Hostname: string; MacAddress?: string; Labels: Record<string, string> }
+  HostConfig: { NetworkMode: string; PortBindings: Record<string, { HostPort: string }[]> | null }
   NetworkSettings: {
     Networks: Record<
       string,
@@ -98,7 +100,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
         Id,
         Name,
         Created,
-        Config: { Hostname, Labels },
+        Config: { Hostname, Labels, MacAddress },
         HostConfig,
         NetworkSettings,
       }): Container => {
@@ -118,6 +120,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
           id: Id.slice(0, 12),
           name: Name.slice(1),
           hostname: Hostname,
+          hasMacElsewhere: Boolean(MacAddress) && HostConfig.NetworkMode !== 'starling',
           createdAt: Date.parse(Created),
           service: `${project}/${service}`,
           addresses: new Map(
@@ -270,11 +273,14 @@ function isKnownDifference(
   if (probe === 'musl' && ['nas', 'printer'].includes(subject)) return expected === ''
   // Docker itself answers the ids of the host's containers, and the own names of those of other projects.
   const isAskedAsWritten = probe === 'nginx' || subject.includes('.')
-  const isAnsweredByDocker = ({ host, project, service, name, hostname }: Container) =>
-    host === client.host &&
-    result.includes(service) &&
-    (subject === `a container of ${service}` ||
-      (project !== client.project && [name, hostname].includes(subject)))
+  // It also answers those of the client's own project, if they have left its networks since its creation.
+  const isStranger = ({ project, createdAt }: Container) =>
+    project !== client.project || (expected === '' && createdAt > client.createdAt)
+  const isAnsweredByDocker = (each: Container) =>
+    each.host === client.host &&
+    result.includes(each.service) &&
+    (subject === `a container of ${each.service}` ||
+      (isStranger(each) && [each.name, each.hostname].includes(subject)))
   // On an external network that it has, Docker answers another project's service from this host alone.
   const isNeighbour = ({ host, project, service, addresses }: Container) =>
     host === client.host &&

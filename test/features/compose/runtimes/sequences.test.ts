@@ -1,6 +1,6 @@
 /**
  * Takes drawn projects through drawn steps, and compares each step with plain Compose on one host.
- * `SEED=100 CASES=30` draws others.
+ * `SEED=100 CASES=30` draws others. The first seed also decides which host has which version of Compose.
  */
 
 import assert from 'node:assert/strict'
@@ -21,11 +21,16 @@ const stepCount = 10
 const otherNameCount = 6
 
 /** Returns the containers that have another address than their service and number had before on their host. */
-function findMoved(spread: readonly Container[], earlier: Map<string, string>): string[] {
-  return spread.flatMap(({ host, service, number, addresses }) => {
+function findMoved(
+  spread: readonly Container[],
+  earlier: Map<string, string>,
+  { cluster: [oldDocker] }: Sites,
+): string[] {
+  return spread.flatMap(({ host, service, number, addresses, hasMacElsewhere }) => {
     const key = `${service} ${number} on ${host.host.name}`
     const address = addresses.get('starling')
-    if (!address) return []
+    // Docker 20.10 fixes only one of a container's MAC addresses, as `up` warns.
+    if (!address || (hasMacElsewhere && host === oldDocker)) return []
     const before = earlier.get(key) ?? address
     earlier.set(key, address)
     return before === address ? [] : `${key} has ${address}, but had ${before}`
@@ -56,7 +61,7 @@ async function runSequence(sites: Sites, random: Random, log: string[]): Promise
       marker: `step${step}`,
     })
     probes += compared
-    const faults = [...differences, ...findMoved(spread, addresses)]
+    const faults = [...differences, ...findMoved(spread, addresses, sites)]
     assert.ok(faults.length === 0, faults.join('\n'))
   }
   return `${probes} probes after: ${taken.join(', ')}`
@@ -77,7 +82,9 @@ test('drawn sequences behave as on one host', (t) =>
         try {
           t.diagnostic(await runSequence(sites, new Random(seed), log))
         } catch (cause) {
-          throw new Error([...log, String(cause)].join('\n'))
+          // The runner prints errors only after the last sequence.
+          console.error([...log, String(cause)].join('\n'))
+          throw cause
         } finally {
           await Promise.all([
             sites.reference.sh(removeAll('')),

@@ -77,7 +77,11 @@ export function localLinksOf(plan: Plan, client: PlannedMember, carrier: string)
     const network = networkByName.get(target)
     if (!isLinkable(name)) return []
     if (!network || !isLinkable(target)) return linkToTheAgent(`${name}.${own}`)
-    const alias = `${target}.${localDomainOf(plan.project.name, network.name)}`
+    // A network that is left to Docker also has containers that are not members, and so have no aliases.
+    const alias =
+      network.fate === 'local'
+        ? target
+        : `${target}.${localDomainOf(plan.project.name, network.name)}`
     const isNeeded = carrierOf(network, plan) === carrier && alias !== `${name}.${own}`
     return isNeeded ? `${alias}:${name}.${own}` : []
   })
@@ -90,17 +94,20 @@ const isLinkable = (name: string | undefined): name is string =>
 const carrierOf = ({ localPart, name }: PlannedNetwork, { host }: Plan): string =>
   localPart ? name : host.network
 
-const namesOf = ({ name, service }: PlannedMember, { aliases = [] }: Attachment): string[] =>
+const namesOf = (
+  { name, service }: Pick<PlannedMember, 'name' | 'service'>,
+  { aliases = [] }: Attachment,
+): string[] =>
   [name, service.hostname, service.container_name, ...aliases].flatMap((each) => each ?? [])
 
-const namesByNetwork = memoized(({ project, networks, members }: Plan) => {
-  const names = new Map(networks.map((network) => [network, new Set<string>()]))
-  for (const member of members)
-    for (const [network, attachment] of member.attachments)
-      for (const name of [
-        ...namesOf(member, attachment),
-        ...containerNamesOf(project, member.name),
+const namesByNetwork = memoized(({ project, networks }: Plan) => {
+  const byKey = new Map(networks.map(({ key }) => [key, new Set<string>()]))
+  for (const [name, service] of project.services)
+    for (const [key, attachment] of Object.entries(service.networks ?? {}))
+      for (const each of [
+        ...namesOf({ name, service }, attachment ?? {}),
+        ...containerNamesOf(project, name),
       ])
-        names.get(network)?.add(name)
-  return names
+        byKey.get(key)?.add(each)
+  return new Map(networks.map((network) => [network, byKey.get(network.key)]))
 })
