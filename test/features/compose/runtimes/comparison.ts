@@ -32,8 +32,7 @@ export interface Container {
   readonly addresses: ReadonlyMap<string, string>
   readonly names: readonly string[]
   readonly ports: readonly string[]
-  /** True if its `mac_address` is on another network than starling's. */
-  readonly hasMacElsewhere: boolean
+  readonly primaryNetwork: string
 }
 
 interface Observation {
@@ -80,7 +79,7 @@ interface Inspected {
   Id: string
   Name: string
   Created: string
-  Config: { Hostname: string; MacAddress?: string; Labels: Record<string, string> }
+  Config: { Hostname: string; Labels: Record<string, string> }
   HostConfig: { NetworkMode: string; PortBindings: Record<string, { HostPort: string }[]> | null }
   NetworkSettings: {
     Networks: Record<
@@ -100,7 +99,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
         Id,
         Name,
         Created,
-        Config: { Hostname, Labels, MacAddress },
+        Config: { Hostname, Labels },
         HostConfig,
         NetworkSettings,
       }): Container => {
@@ -120,7 +119,7 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
           id: Id.slice(0, 12),
           name: Name.slice(1),
           hostname: Hostname,
-          hasMacElsewhere: Boolean(MacAddress) && HostConfig.NetworkMode !== 'starling',
+          primaryNetwork: HostConfig.NetworkMode,
           createdAt: Date.parse(Created),
           service: `${project}/${service}`,
           addresses: new Map(

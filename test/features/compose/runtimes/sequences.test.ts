@@ -21,16 +21,11 @@ const stepCount = 10
 const otherNameCount = 6
 
 /** Returns the containers that have another address than their service and number had before on their host. */
-function findMoved(
-  spread: readonly Container[],
-  earlier: Map<string, string>,
-  { cluster: [oldDocker] }: Sites,
-): string[] {
-  return spread.flatMap(({ host, service, number, addresses, hasMacElsewhere }) => {
+function findMoved(spread: readonly Container[], earlier: Map<string, string>): string[] {
+  return spread.flatMap(({ host, service, number, addresses }) => {
     const key = `${service} ${number} on ${host.host.name}`
     const address = addresses.get('starling')
-    // Docker 20.10 fixes only one of a container's MAC addresses, as `up` warns.
-    if (!address || (hasMacElsewhere && host === oldDocker)) return []
+    if (!address) return []
     const before = earlier.get(key) ?? address
     earlier.set(key, address)
     return before === address ? [] : `${key} has ${address}, but had ${before}`
@@ -47,6 +42,12 @@ async function runSequence(sites: Sites, random: Random, log: string[]): Promise
     await project.writeFiles()
     await project.runOnBoth('up -d', Object.keys(project.services))
   }
+  const withMac = projects.flatMap(({ name, services: all }) =>
+    Object.keys(all).flatMap((service) => (all[service]?.mac_address ? `${name}/${service}` : [])),
+  )
+  // Docker 20.10 fixes only the MAC address of the primary network, as `up` warns.
+  const isRecognizable = ({ host, service, primaryNetwork }: Container) =>
+    host !== sites.cluster[0] || primaryNetwork === 'starling' || !withMac.includes(service)
   const addresses = new Map<string, string>()
   const taken = []
   let probes = 0
@@ -61,7 +62,7 @@ async function runSequence(sites: Sites, random: Random, log: string[]): Promise
       marker: `step${step}`,
     })
     probes += compared
-    const faults = [...differences, ...findMoved(spread, addresses, sites)]
+    const faults = [...differences, ...findMoved(spread.filter(isRecognizable), addresses)]
     assert.ok(faults.length === 0, faults.join('\n'))
   }
   return `${probes} probes after: ${taken.join(', ')}`
