@@ -3,6 +3,7 @@
 import {
   declarationOf,
   fixedMacOf,
+  outrankedNetworksOf,
   spanningNetworksOf,
 } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
@@ -214,9 +215,10 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
       new Set(members.map((each) => declarationOf(each)?.hasNetworkDomain)).size > 1
     )
       return false
-    const declared = members
-      .flatMap((member) => declarationOf(member) ?? [])
-      .flatMap(spanningNetworksOf)
+    const declarations = members.flatMap((member) => declarationOf(member) ?? [])
+    // The agent does not list the names on such a network.
+    if (declarations.some((each) => outrankedNetworksOf(each).length > 0)) return false
+    const declared = declarations.flatMap(spanningNetworksOf)
     const networks = [...new Set(declared.map(({ name }) => name))]
     const names = new Set([
       ...declared.flatMap(({ aliases }) => aliases),

@@ -62,6 +62,20 @@ test("on a network that is left to Docker, a link leads to Docker's own name", (
   assert.ok(localLinksOf(plan, web, 'shop_lan').includes(`db:db.${localDomainOfMember(plan, web)}`))
 })
 
+test('the agent answers the names of such a network if an earlier one spans hosts', () => {
+  const namesIfCalled = (key: string) => {
+    const plan = planOf(
+      { web: { networks: { default: null, [key]: null } }, db: { networks: { [key]: null } } },
+      { [key]: { driver: 'macvlan' } },
+    )
+    return namesForTheAgent(plan, plan.members)
+  }
+  assert.deepEqual(
+    ['ahead', 'later'].map((key) => namesIfCalled(key).includes('db')),
+    [false, true],
+  )
+})
+
 test('a name with a colon gets no link, which Docker would refuse', () => {
   const plan = planOf({ db: { networks: { default: { aliases: ['db:5432'] } } } })
   assert.deepEqual(namesForTheAgent(plan, plan.members), ['db'])

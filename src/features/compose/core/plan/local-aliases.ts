@@ -1,5 +1,6 @@
 /** Decides which names Docker's own resolver answers for the members of a project, and which it leaves to the agent. */
 
+import { outrankedNetworksOf } from '../../../../core/addresses/declared-networks.ts'
 import { memoized } from '../../../../core/step/memoized.ts'
 import { agentDomain, localDomainOf } from '../search-domains.ts'
 import type { Plan, PlannedMember, PlannedNetwork } from './networks.ts'
@@ -23,7 +24,11 @@ export function namesForTheAgent(plan: Plan, clients: readonly PlannedMember[]):
     ]
   })
   const ofLinks = clients.flatMap(({ declaration }) => declaration.links?.map(([alias]) => alias))
-  return [...new Set([...names, ...ofLinks])].filter(isLinkable)
+  const outranked = clients.flatMap(({ declaration }) => outrankedNetworksOf(declaration))
+  const ofOutranked = plan.networks
+    .filter((network) => outranked.some(({ name }) => name === network.name))
+    .flatMap((network) => [...(namesByNetwork(plan).get(network) ?? [])])
+  return [...new Set([...names, ...ofLinks, ...ofOutranked])].filter(isLinkable)
 }
 
 /** Docker forwards a name whose link leads nowhere. */
