@@ -196,7 +196,9 @@ async function observeFrom(
   const readData = (path: string) =>
     `[ ! -d ${path} ] || { touch ${path}/${marker}; echo data ${path} $(ls ${path} | tr '\\n' ,); }`
   // musl runs in the background, because it waits for 5 s where an internal network refuses a name.
+  // cat ends only after the last probe has written its line.
   const script = `${startServers}
+    {
     ${peers
       .map((each) =>
         connect(
@@ -218,7 +220,7 @@ async function observeFrom(
     echo domain itself $(hostname -d)
     echo glibc itself $(getent ahostsv4 $(hostname))
     ${marker ? dataPaths.map(readData).join('\n') : ''}
-    wait`
+    } | cat`
   const lines = await client.host.sh(
     `docker exec -i ${client.id} sh 2> /dev/null <<'END'\n${script}\nEND`,
   )
