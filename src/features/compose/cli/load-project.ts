@@ -96,8 +96,8 @@ export async function readProject(
   const json = await printAs('json').catch(async (thrown) => {
     // Compose cannot print all keys as JSON, such as a path in `build.ssh`.
     if (!(thrown instanceof ComposeExit && thrown.message.includes('MarshalJSON'))) throw thrown
-    const { default: yaml } = await import('yaml')
-    return JSON.stringify(yaml.parse(await printAs('yaml')))
+    const { yamlToJson } = await import('../../../config/yaml-to-json.ts')
+    return yamlToJson(await printAs('yaml'))
   })
   return parseProject(json)
 }
