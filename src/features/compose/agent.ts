@@ -68,7 +68,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     })
   }
   const sweep = async (project: string, engine: DockerClient): Promise<void> => {
-    // What is declared during the listing may be missing from it.
+    // Only earlier declarations are swept, because the listing may lack a container that is created meanwhile.
     const declared = store.containers.filter((each) => each.project === project)
     const names = await files.namesOf(project)
     const listed = await listContainers(engine)

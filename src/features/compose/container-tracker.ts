@@ -20,7 +20,7 @@ export interface ContainerTrackerDeps {
   onRemoved(container: ListedContainer): void
 }
 
-/** What the events say about a container's latest run, where the listing lags behind or cannot tell. */
+/** The phase of a container's latest run, according to Docker's events. The listing lags, and does not show signals. */
 type Phase = 'starting' | 'signalled' | 'exited' | 'killed' | 'removed'
 
 /** Unlike the project's label, Compose does not write this one into images. */

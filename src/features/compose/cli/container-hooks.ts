@@ -23,7 +23,7 @@ import type { AssignComposeRequest } from '../proto/starling.ts'
 import type { DockerFacts } from './docker-host.ts'
 import type { ProxyHooks } from './docker-proxy.ts'
 
-/** What the agent must learn about some containers. */
+/** The services, declarations and mounted files of a batch of containers. */
 export type Declarations = Pick<AssignComposeRequest, 'add' | 'containers' | 'mounts'>
 
 export interface ContainerHooksDeps {
@@ -144,7 +144,7 @@ export class ContainerHooks implements ProxyHooks {
       : body
   }
 
-  /** A container that the agent does not know would start without its files, so it goes again. */
+  /** A container that the agent does not know would start without its files, so it is removed. */
   async #declare(id: string, declarations: Declarations): Promise<void> {
     this.#undeclared.push(declarations)
     try {

@@ -1,4 +1,4 @@
-/** What the tests do on a host, as its operator would. */
+/** Writes a project's files and runs its commands, as an operator would. */
 
 import assert from 'node:assert/strict'
 import type { LabProgramResult } from '../../../../simulations/lab/programs.ts'

@@ -41,7 +41,7 @@ export function localDomainOfMember(plan: Plan, member: PlannedMember): string {
   return localDomainOf(plan.project.name, largest?.name ?? '')
 }
 
-/** Returns the aliases that one of `target`'s containers has on a Docker network. */
+/** Returns a container's aliases on the Docker network `carrier`. */
 export function localAliasesOf(
   plan: Plan,
   target: PlannedMember,

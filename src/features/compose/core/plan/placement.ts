@@ -31,7 +31,8 @@ export const assignedServices = (placements: readonly ServicePlacement[]): strin
 
 /**
  * Chooses the services for an `up` that names none. `active` are those of the enabled profiles, and `mentioned` those
- * that an option needs, or that an earlier command has failed to create. Only a host without services takes the others that no host has.
+ * that an option needs, or that an earlier command has failed to create. Only a host without services takes the
+ * other free services.
  */
 export function defaultServices(
   project: Project,
@@ -65,6 +66,6 @@ export function isPlacedByFile({ services }: Project, name: string): boolean {
   return isGlobal(service) || pinnedHostOf(service) !== undefined
 }
 
-/** Of the hosts that take a free service at the same moment, the one with the lowest id keeps it. */
+/** If several hosts take a free service at the same moment, the host with the lowest id keeps the service. */
 export const yieldsTo = (rival: ServicePlacement, self: string): boolean =>
   !rival.own && isAssigned(rival) && (rival.state !== 'tentative' || rival.node < self)
