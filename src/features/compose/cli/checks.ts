@@ -122,7 +122,7 @@ function encryptionWarnings({ plan, status }: Findings): string[] {
     .filter(({ driver_opts = {}, fate }) => 'encrypted' in driver_opts && fate !== 'local')
     .map(
       ({ key }) =>
-        `the option encrypted of the network ${key} has no effect: run starling set encrypt=required on all hosts`,
+        `the option encrypted of the network ${key} has no effect: run starling set encrypt=required --open-firewall on all hosts`,
     )
 }
 

@@ -171,8 +171,29 @@ test('a network with a subnet or a bridge of its own keeps the route, or the ope
   const old = planOf(services, networks, { dockerVersion: '20.10.24' })
   assert.match(
     dockerWarnings(old, scope).join('\n'),
-    /^the default route of a leads past the network fixed.*$/,
+    /^the default route of a leads past the network fixed .*, then give the network a name that sorts before starling$/,
   )
+  const gateways = ['10.48.0.1', 'fd00::1']
+  const dualStack = planOf(services, networks, { dockerVersion: '20.10.24', gateways })
+  assert.deepEqual(
+    dockerWarnings(dualStack, scope).map((text) => text.replace(/.* give the network /, '')),
+    ['an IPv6 subnet and a name that sorts before starling', 'an IPv6 subnet'],
+  )
+})
+
+test('the upgrade to Docker 28 changes only the services whose default route it can correct', () => {
+  const driver_opts = { 'com.docker.network.bridge.name': 'br0' }
+  const networks = { late: { name: 'vpn', driver_opts }, early: { driver_opts } }
+  const isChanged = (key: string): boolean => {
+    const [before, after] = ['27.5.1', '28.5.2'].map((dockerVersion) =>
+      formatOverride(planOf({ a: { networks: { [key]: null } } }, networks, { dockerVersion }), {
+        here: ['a'],
+        links: [],
+      }),
+    )
+    return before !== after
+  }
+  assert.deepEqual(['late', 'early', 'default'].filter(isChanged), ['late'])
 })
 
 test('text comes from Compose and returns to it unchanged', () => {

@@ -7,8 +7,8 @@ import {
   dockerMajorOf,
   isOn,
   isPrimaryNetworkLocal,
+  missingForDefaultRoute,
   type Plan,
-  precedesOurNetwork,
   wayOutOf,
 } from './networks.ts'
 import { companionsOf, type Project } from './project.ts'
@@ -65,17 +65,20 @@ export function dockerWarnings(
 ): string[] {
   const local = members.filter(({ name }) => here.includes(name))
   const major = dockerMajorOf(host)
-  const rerouted = local.flatMap((member) => {
+  const remedies = { ipv6: 'an IPv6 subnet', name: `a name that sorts before ${host.network}` }
+  const rerouted = (isPrinted || major < 28 ? local : []).flatMap((member) => {
     const [network] = wayOutOf(member) ?? []
-    const isLost = network?.keepsRoute && !precedesOurNetwork(network, host)
-    return isLost && (isPrinted || major < 28) ? { name: member.name, key: network.key } : []
+    const remedy = missingForDefaultRoute(member, host)
+      .map((each) => remedies[each])
+      .join(' and ')
+    return network && remedy ? { name: member.name, key: network.key, remedy } : []
   })
   const unrecognized = local.filter((member) => major < 25 && isPrimaryNetworkLocal(member, host))
   return [
     ...Array.from(
       Map.groupBy(rerouted, ({ key }) => key),
       ([key, all]) =>
-        `the default route of ${formatShortList(all.map(({ name }) => name))} leads past the network ${key} and your rules for it: give it a name that sorts before ${host.network}`,
+        `the default route of ${formatShortList(all.map(({ name }) => name))} leads past the network ${key} and your rules for it: take the project down, then give the network ${all[0]?.remedy}`,
     ),
     ...unrecognized.map(
       ({ name }) =>

@@ -166,6 +166,9 @@ function planMember(
     hostname: service.hostname,
     links: links.length > 0 ? links : undefined,
     hasOwnDns: ownDns.length > 0 || undefined,
+    hasGatewayPriority:
+      (dockerMajorOf(host) >= 28 && missingForDefaultRoute({ attachments }, host).length > 0) ||
+      undefined,
     salt: saltPrefixOf(host.node) + (fnv1a(service.image ?? '') >>> 0).toString(16),
   }
   return { name, service, attachments, ownDns, declaration }
@@ -216,13 +219,24 @@ const hasIpv6Gateway = ({ enable_ipv6 = false, internal }: PlannedNetwork): bool
   enable_ipv6 && !internal
 
 /** Returns the network that would have the member's default route on one host. */
-export const wayOutOf = ({ attachments }: PlannedMember) =>
+export const wayOutOf = ({ attachments }: Pick<PlannedMember, 'attachments'>) =>
   attachments.find(([{ internal }]) => !internal)
 
-/** Without priorities, Docker gives the default route to a network with IPv6, and then to the first by name. */
-export const precedesOurNetwork = (network: PlannedNetwork, host: HostFacts): boolean =>
-  (Number(hasIpv6(host)) - Number(hasIpv6Gateway(network)) ||
-    compareStrings(network.name, host.network)) < 0
+/**
+ * Says what the member's way out lacks to keep the default route without gateway priorities. Docker then gives the
+ * route to a network with IPv6, and among equals to the first by name.
+ */
+export function missingForDefaultRoute(
+  member: Pick<PlannedMember, 'attachments'>,
+  host: HostFacts,
+): ('ipv6' | 'name')[] {
+  const [network] = wayOutOf(member) ?? []
+  if (!network?.keepsRoute || (hasIpv6Gateway(network) && !hasIpv6(host))) return []
+  return [
+    ...(hasIpv6(host) && !hasIpv6Gateway(network) ? (['ipv6'] as const) : []),
+    ...(compareStrings(network.name, host.network) > 0 ? (['name'] as const) : []),
+  ]
+}
 
 export const dockerMajorOf = ({ dockerVersion }: HostFacts): number =>
   Number.parseInt(dockerVersion, 10)
