@@ -1,9 +1,13 @@
 /** The label that lists the networks which a Compose file gives a container. Names and policy follow it. */
 
 import { memoized } from '../step/memoized.ts'
+import { clusterDomain } from './dns-names.ts'
 import type { Workload } from './workload.ts'
 
 export const networksLabelKey = 'starling.networks'
+
+/** The parent of the aliases that `starling compose` gives a container in Docker. */
+export const localAliasDomain = `here.${clusterDomain}`
 
 /** The label's value, which is JSON. */
 export interface NetworkDeclaration {

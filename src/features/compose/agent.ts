@@ -13,14 +13,17 @@ import { dockerWorkload } from '../docker/workload.ts'
 import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerTracker } from './container-tracker.ts'
 import { type ComposeContainer, expectationFor } from './core/local-services.ts'
+import { isReserved } from './core/plan/placement.ts'
 import {
+  composeLabelOf,
   type ListedContainer,
   listContainers,
   listedDeclarationOf,
   mountedNamesOf,
+  ownDeclarationOf,
 } from './list-containers.ts'
 import { MountedFiles } from './mounted-files.ts'
-import { type DeclaredContainer, ProjectStore } from './project-store.ts'
+import { type DeclaredContainer, type FormerMac, ProjectStore } from './project-store.ts'
 import { Reservations } from './reservations.ts'
 import { SearchOrderKeeper } from './search-order-keeper.ts'
 
@@ -46,6 +49,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   }
   const warn = (thrown: unknown) =>
     log.warn(`cannot write the files of starling compose: ${errorMessageOf(thrown)}`)
+  const save = (): void => void write(() => store.save()).catch(warn)
 
   const tellCore = (): void => {
     const containers = tracker.containers?.map((each) => withoutDoubtfulMac(each, store))
@@ -54,9 +58,10 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       ({ declaration }) => !declaredMacs.has(fixedMacOf(declaration) ?? ''),
     )
     const expected = undeclared ? expectationFor(undeclared) : store.expected
-    if (expected !== store.expected) {
+    const hasNewMacs = store.rememberFormerMacs(tracker.listed.flatMap(formerMacOf))
+    if (hasNewMacs || expected !== store.expected) {
       store.expected = expected
-      write(() => store.save()).catch(warn)
+      save()
     }
     deliver({
       type: 'compose-state-read',
@@ -112,8 +117,16 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   await files.load().catch(warn)
   if (store.projects.length + store.containers.length > 0 || store.expected !== 'plain') tellCore()
   const updateOwnName = ({ mac }: Lease) => write(() => files.updateOwnName(mac)).catch(warn)
+  const servicesElsewhere = (project: string): string[] =>
+    compose
+      .placementsIn(project, [])
+      .filter((each) => each.node !== agentControl.view().self && !isReserved(each))
+      .map(({ service }) => service)
   const unsubscribe = context.effects.subscribe({
-    'members-changed': () => searchOrder.updateSoon(),
+    'members-changed': () => {
+      searchOrder.updateSoon()
+      if (store.dropUnfinished(servicesElsewhere)) save()
+    },
     'lease-released': ({ lease }) => void updateOwnName(lease),
   })
 
@@ -145,6 +158,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     },
     unfinishedOf: (project) =>
       store.projects.find(({ name }) => name === project)?.unfinished ?? [],
+    formerMacsOf: (project) => store.formerMacs.filter((each) => each.project === project),
     async assign(request) {
       const { project, mounts, remove, reservation } = request
       await write(async () => {
@@ -172,6 +186,16 @@ function withoutDoubtfulMac(container: ComposeContainer, store: ProjectStore): C
   const original = store.containerWith(fixedMacOf(declaration) ?? '')
   if (!declaration || !original || original.id === id || isOneOff) return container
   return { ...container, declaration: { ...declaration, mac: undefined, macAddress: undefined } }
+}
+
+function formerMacOf(container: ListedContainer): FormerMac[] {
+  const mac = listedDeclarationOf(container)?.mac
+  if (!mac || !ownDeclarationOf(container) || composeLabelOf(container, 'oneoff') !== 'False')
+    return []
+  const [project = '', service = '', number = ''] = ['project', 'service', 'container-number'].map(
+    (key) => composeLabelOf(container, key),
+  )
+  return [{ project, service, number, mac }]
 }
 
 function workloadOf(container: DeclaredContainer): Workload {

@@ -6,7 +6,7 @@ import { readProto } from '../../api/read-proto.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { isReserved } from './core/plan/placement.ts'
 import files from './proto/files.json' with { type: 'json' }
-import type { AssignComposeRequest } from './proto/starling.ts'
+import type { AssignComposeRequest, FormerMacInfo } from './proto/starling.ts'
 
 export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
@@ -23,6 +23,7 @@ declare module '../../ports/offers.ts' {
       /** Undefined until Docker has answered. */
       directoryOnHost(): Promise<string | undefined>
       unfinishedOf(project: string): readonly string[]
+      formerMacsOf(project: string): readonly FormerMacInfo[]
       assign(request: AssignComposeRequest): Promise<void>
     }
   }
@@ -54,6 +55,7 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
           compose.isInternal({ network, project, isInDocker: existingNetworks.includes(network) }),
         ),
         unfinished: host.unfinishedOf(project),
+        formerMacs: host.formerMacsOf(project),
         foreignNames: compose.foreignNamesFor(project),
         unprotected: compose.whyUnprotected() ?? '',
         complete: compose.isComplete && directory !== '',

@@ -31,9 +31,10 @@ const retryMs = 2_000
 export class ContainerTracker implements DockerObserver {
   /** Undefined while Docker does not answer. */
   engine: DockerClient | undefined
+  /** Docker's latest listing. */
+  listed: readonly ListedContainer[] = []
   readonly #deps: ContainerTrackerDeps
   readonly #phases = new Map<string, Phase>()
-  #listed: readonly ListedContainer[] = []
   #cancelTimer: (() => void) | undefined
   #listing: Promise<void> = Promise.resolve()
 
@@ -44,7 +45,7 @@ export class ContainerTracker implements DockerObserver {
   get containers(): ComposeContainer[] | undefined {
     return (
       this.engine &&
-      this.#listed.flatMap((each) => {
+      this.listed.flatMap((each) => {
         const phase = this.#phases.get(each.Id)
         return phase === 'removed' ? [] : describe(each, phase)
       })
@@ -61,7 +62,7 @@ export class ContainerTracker implements DockerObserver {
   }
 
   async handleConnected(engine: DockerClient): Promise<void> {
-    this.#listed = await listContainers(engine, { label: [composeMarker] })
+    this.listed = await listContainers(engine, { label: [composeMarker] })
     this.#phases.clear()
     this.engine = engine
     this.#deps.onChange()
@@ -79,7 +80,7 @@ export class ContainerTracker implements DockerObserver {
   async handleEvent(event: DockerEvent): Promise<void> {
     if (event.type === 'networks' || event.type === 'disconnected') return
     const { id, type } = event
-    const listed = this.#listed.find(({ Id }) => Id === id)
+    const listed = this.listed.find(({ Id }) => Id === id)
     const isNew = type === 'created' && event.labels.has(composeMarker)
     if (!isNew && !listed && !this.#phases.has(id)) return
     const phase = phaseAfter(type, this.#phases.get(id))
@@ -92,11 +93,11 @@ export class ContainerTracker implements DockerObserver {
   readonly #list = coalesceRuns(async () => {
     if (!this.engine) return
     const removed = [...this.#phases].filter(([, phase]) => phase === 'removed')
-    this.#listed = await listContainers(this.engine, { label: [composeMarker] })
+    this.listed = await listContainers(this.engine, { label: [composeMarker] })
     for (const [id] of removed) this.#phases.delete(id)
     // Docker 20.10 reports an exit before its listing has it.
     if (
-      this.#listed.some(({ Id, State }) => State === 'running' && this.#phases.get(Id) === 'exited')
+      this.listed.some(({ Id, State }) => State === 'running' && this.#phases.get(Id) === 'exited')
     )
       this.#listIn(collectEventsMs)
     this.#deps.onChange()

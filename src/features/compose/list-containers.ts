@@ -6,9 +6,11 @@ import {
   networksLabelKey,
   readDeclaration,
 } from '../../core/addresses/declared-networks.ts'
+import { memoized } from '../../core/step/memoized.ts'
 import type { DockerClient } from '../docker/docker-client.ts'
 import { composeLabelKey } from '../docker/workload.ts'
 import { isDataMount } from './core/data-mounts.ts'
+import { mountedFileName } from './mounted-files.ts'
 
 export interface ListedContainer {
   readonly Id: string
@@ -41,8 +43,21 @@ export const composeLabelOf = (
   key: string,
 ): string | undefined => Labels?.[composeLabelKey(key)]
 
-export const listedDeclarationOf = ({ Labels }: ListedContainer): NetworkDeclaration | undefined =>
-  readDeclaration(Labels?.[networksLabelKey])
+/** The label may come from the image. */
+export const listedDeclarationOf = memoized(
+  ({ Labels }: ListedContainer): NetworkDeclaration | undefined =>
+    readDeclaration(Labels?.[networksLabelKey]),
+)
+
+/** Returns the label only if `starling compose` has written it. The mounted files prove that, because no image can add one. */
+export function ownDeclarationOf(container: ListedContainer): NetworkDeclaration | undefined {
+  const [project = '', service = ''] = ['project', 'service'].map((key) =>
+    composeLabelOf(container, key),
+  )
+  const prefix = mountedFileName({ project, service, kind: '' })
+  const hasOwnFile = mountedNamesOf(container).some((name) => name.startsWith(prefix))
+  return hasOwnFile ? listedDeclarationOf(container) : undefined
+}
 
 export const mountedNamesOf = ({ Mounts }: ListedContainer): string[] =>
   (Mounts ?? []).map(({ Source }) => basename(Source))

@@ -3,6 +3,7 @@
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import type { ContainerKind } from '../offers.ts'
 import type { AssignedProject } from './core/local-services.ts'
@@ -10,13 +11,17 @@ import type {
   AssignComposeRequest,
   ComposeFileInfo,
   DeclaredContainerInfo,
+  FormerMacInfo,
 } from './proto/starling.ts'
 
 export type DeclaredContainer = Omit<DeclaredContainerInfo, 'keep'> & { readonly project: string }
+export type FormerMac = FormerMacInfo & { readonly project: string }
 
 export class ProjectStore {
   projects: readonly AssignedProject[] = []
   containers: readonly DeclaredContainer[] = []
+  /** Version 0.4.0 drew MAC addresses at random, so they cannot be derived again once their containers have gone. */
+  formerMacs: readonly FormerMac[] = []
   /** The kinds of undeclared container that Docker may start at a boot, before it answers any question. */
   expected: ContainerKind = 'plain'
   /** Why the stored projects are unknown. Taking them for none could start a second database. */
@@ -31,8 +36,10 @@ export class ProjectStore {
   async load(): Promise<void> {
     this.readError = undefined
     try {
-      const stored: Pick<this, 'projects' | 'expected'> & Partial<Pick<this, 'containers'>> =
-        JSON.parse(await readFile(this.#path, 'utf8'))
+      const stored: Pick<this, 'projects' | 'expected'> &
+        Partial<Pick<this, 'containers' | 'formerMacs'>> = JSON.parse(
+        await readFile(this.#path, 'utf8'),
+      )
       this.projects = stored.projects.map((each) => ({
         ...each,
         services: [...each.services],
@@ -40,6 +47,7 @@ export class ProjectStore {
       }))
       this.containers =
         stored.containers?.map((each) => ({ ...each, labels: [...each.labels] })) ?? []
+      this.formerMacs = stored.formerMacs?.map((each) => ({ ...each })) ?? []
       // Version 0.4.0 declared no containers, and left out those that it could tell by their MAC address.
       const mayHideInternal =
         !stored.containers && this.projects.some(({ needsIsolation }) => needsIsolation)
@@ -52,10 +60,10 @@ export class ProjectStore {
   }
 
   async save(): Promise<void> {
-    const { projects, containers, expected } = this
-    const text = JSON.stringify({ projects, containers, expected })
+    const { projects, containers, formerMacs, expected } = this
+    const text = JSON.stringify({ projects, containers, formerMacs, expected })
     if (this.readError || text === this.#savedText) return
-    if (projects.length + containers.length === 0 && expected === 'plain')
+    if (projects.length + containers.length + formerMacs.length === 0 && expected === 'plain')
       await rm(this.#path, { force: true })
     else await replaceFileAtomically(this.#path, text, 0o600, `${this.#path}.${process.pid}.tmp`)
     this.#savedText = text
@@ -65,6 +73,28 @@ export class ProjectStore {
   containerWith(mac: string): DeclaredContainer | undefined {
     const all = this.containers.filter((each) => each.mac === mac)
     return all.find(({ oneOff }) => !oneOff) ?? all[0]
+  }
+
+  /** Returns true if one of them is new. */
+  rememberFormerMacs(found: readonly FormerMac[]): boolean {
+    if (found.length === 0) return false
+    const keyOf = ({ project, service, number }: FormerMac) => `${project} ${service} ${number}`
+    const before = this.formerMacs
+    const byKey = new Map([...before, ...found].map((each) => [keyOf(each), each]))
+    this.formerMacs = [...byKey.values()]
+    return !isDeepEqual(this.formerMacs, before)
+  }
+
+  /** Forgets the unfinished services that another host has. Returns true if there were any. */
+  dropUnfinished(servicesElsewhere: (project: string) => readonly string[]): boolean {
+    const before = this.projects
+    this.projects = before.map((project) => {
+      const { name, unfinished = [] } = project
+      const taken = unfinished.length > 0 ? servicesElsewhere(name) : []
+      const rest = unfinished.filter((service) => !taken.includes(service))
+      return rest.length < unfinished.length ? { ...project, unfinished: rest } : project
+    })
+    return this.projects.some((project, at) => project !== before[at])
   }
 
   assign({ project: name, add, remove, file, containers }: AssignComposeRequest): void {

@@ -5,9 +5,8 @@
 
 import {
   declarationOf,
-  fixedMacOf,
+  localAliasDomain,
   networksLabelKey,
-  readDeclaration,
   spanningNetworksOf,
 } from '../../core/addresses/declared-networks.ts'
 import {
@@ -37,9 +36,10 @@ export function workloadLabelsOf(
   image: DockerLabels | undefined,
 ): WorkloadLabels {
   const { labels } = container
-  // An image cannot choose the MAC address, so a label that knows it was written for this container.
-  const declaredMac = fixedMacOf(readDeclaration(labels.get(networksLabelKey)))
-  const isDeclared = container.endpoints.some(({ mac }) => mac !== '' && mac === declaredMac)
+  // An image cannot choose aliases, and `starling compose` writes the label for each container that it gives these.
+  const isDeclared = container.endpoints.some(({ aliases }) =>
+    aliases.some((alias) => alias.endsWith(`.${localAliasDomain}`)),
+  )
   const isOwn = (key: string): boolean =>
     image ? labels.get(key) !== image.get(key) : isDeclared && key === networksLabelKey
   // Decide whether Compose created this container, from labels that Compose sets only on containers. The `project` and

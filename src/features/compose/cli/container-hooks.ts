@@ -17,9 +17,9 @@ import {
 } from '../core/plan/container.ts'
 import { mountedFilesOf, mountTargets } from '../core/plan/mounts.ts'
 import type { Plan, PlannedMember } from '../core/plan/networks.ts'
-import { composeLabelOf, listedDeclarationOf, mountedNamesOf } from '../list-containers.ts'
+import { composeLabelOf, mountedNamesOf, ownDeclarationOf } from '../list-containers.ts'
 import { mountedFileName } from '../mounted-files.ts'
-import type { AssignComposeRequest } from '../proto/starling.ts'
+import type { AssignComposeRequest, FormerMacInfo } from '../proto/starling.ts'
 import type { DockerFacts } from './docker-host.ts'
 import type { ProxyHooks } from './docker-proxy.ts'
 
@@ -34,11 +34,9 @@ export interface ContainerHooksDeps {
   readonly overridePath: string
   /** The services that may have containers here. */
   readonly services: readonly string[]
+  readonly formerMacs: readonly FormerMacInfo[]
   declare(declarations: Declarations): Promise<void>
 }
-
-/** Version 0.4.0 drew MAC addresses that begin like this. A service keeps it, and with it its address. */
-const formerMacPrefix = '06:53:'
 
 export class ContainerHooks implements ProxyHooks {
   readonly #deps: ContainerHooksDeps
@@ -54,7 +52,7 @@ export class ContainerHooks implements ProxyHooks {
     const { plan, docker } = this.#deps
     const all = docker.containers.flatMap((container): Declarations[] => {
       const member = this.#memberOf(composeLabelOf(container, 'service'))
-      const declaration = listedDeclarationOf(container)
+      const declaration = ownDeclarationOf(container)
       if (!member || !declaration?.hasLocalAliases) return []
       const { Id: id, Names, Labels } = container
       const mac = fixedMacOf(declaration)
@@ -181,13 +179,12 @@ export class ContainerHooks implements ProxyHooks {
     // Two containers with one MAC address would also get one address.
     const isTaken = number === undefined && others.some(({ State }) => State === 'running')
     if (written && !isTaken) return written.toLowerCase()
-    const former = others
-      .filter((each) => number && composeLabelOf(each, 'container-number') === number)
-      .map((each) => fixedMacOf(listedDeclarationOf(each)))
-      .find((mac) => mac?.startsWith(formerMacPrefix))
+    const former = this.#deps.formerMacs.find(
+      (each) => each.service === service && each.number === number,
+    )
     const identity = [host.node, project.name, service, number ?? randomBytes(8).toString('hex')]
     const digest = createHash('sha256').update(identity.join(' ')).digest('hex')
-    return former ?? `0a${digest.slice(0, 10).replace(/../g, ':$&')}`
+    return former?.mac ?? `0a${digest.slice(0, 10).replace(/../g, ':$&')}`
   }
 
   /** `docker compose ls` and other tools find a project's files by this label, and the override is gone by then. */

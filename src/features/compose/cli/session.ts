@@ -56,6 +56,7 @@ export class Session implements AsyncDisposable {
       overridePath,
       directory: survey.directory,
       services: [...here, ...selected],
+      formerMacs: survey.formerMacs,
       async declare(declarations) {
         await agent.assign({ project: project.name, file, ...declarations })
         reservation.release(declarations.add)

@@ -6,18 +6,16 @@
  * `NAME.last.here.starling.internal` lets the agent end a search that Docker would answer with a stranger.
  */
 
-import { declarationOf } from '../../../core/addresses/declared-networks.ts'
-import { clusterDomain } from '../../../core/addresses/dns-names.ts'
+import { declarationOf, localAliasDomain } from '../../../core/addresses/declared-networks.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 
-const parent = `here.${clusterDomain}`
-export const agentDomain = `anywhere.${parent}`
-export const closingDomain = `last.${parent}`
+export const agentDomain = `anywhere.${localAliasDomain}`
+export const closingDomain = `last.${localAliasDomain}`
 
 /** `view` is the name of a network. For a container of version 0.4.0, it is all its networks and links. */
 export const localDomainOf = (project: string, ...view: string[]): string =>
-  `${(fnv1a([project, ...view].join(' ')) >>> 0).toString(16).padStart(8, '0')}.${parent}`
+  `${(fnv1a([project, ...view].join(' ')) >>> 0).toString(16).padStart(8, '0')}.${localAliasDomain}`
 
 /** Returns the names that Docker answers with this container for everyone on starling's network, but for generated ones. */
 export function namesInDocker(workload: Workload): string[] {
@@ -31,7 +29,7 @@ export function namesInDocker(workload: Workload): string[] {
 export const isChosenName = (name: string, project: string | undefined): boolean =>
   /^[\w.-]+$/.test(name) && !['-', '_'].some((mark) => name.startsWith(`${project}${mark}`))
 
-const domainPattern = `(?:anywhere|last|[0-9a-f]{8})\\.${parent.replaceAll('.', '\\.')}`
+const domainPattern = `(?:anywhere|last|[0-9a-f]{8})\\.${localAliasDomain.replaceAll('.', '\\.')}`
 const suffixPattern = new RegExp(`\\.${domainPattern}$`)
 const searchLinePattern = new RegExp(`^search (${domainPattern}) (${domainPattern})`)
 

@@ -25,6 +25,13 @@ export interface ComposeProjectResponse {
   readonly directory: string
   readonly foreignNames: readonly string[]
   readonly unfinished: readonly string[]
+  readonly formerMacs: readonly FormerMacInfo[]
+}
+
+export interface FormerMacInfo {
+  readonly service: string
+  readonly number: string
+  readonly mac: string
 }
 
 export interface PlacementInfo {

@@ -5,20 +5,14 @@ import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { ComposeLab, formCluster } from './hosts.ts'
+import { formHostPair } from './host-pair.ts'
+import { ComposeLab } from './hosts.ts'
 import { ProjectFolder } from './operator.ts'
 
 test('the commands of Compose across two hosts', (t) =>
   withLab('spread-commands', async (lab) => {
     await using site = await ComposeLab.create(lab)
-    const h1 = await site.boot('Docker 20.10', 2)
-    const h2 = await site.boot('ufw', 5)
-    const hosts = [h1, h2] as const
-    const name1 = h1.host.name
-    const name2 = h2.host.name
-    const onBoth = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all([step(h1), step(h2)])
-    const folder = (name: string) => new ProjectFolder(name, hosts)
-    await formCluster(hosts)
+    const { h1, h2, name1, name2, onBoth, folder } = await formHostPair(site)
 
     await t.test(
       "a command names the host of another host's service, with Compose's exit code",
@@ -182,6 +176,24 @@ test('the commands of Compose across two hosts', (t) =>
       await shop.run(h1, 'up -d')
       assert.equal(await shop.services(h1), 'db')
     })
+
+    await t.test(
+      'a failed up does not take a service that another host has had since',
+      async () => {
+        await using shop = await folder('late').write({
+          services: { web: {}, db: { container_name: 'taken', depends_on: ['web'] } },
+        })
+        await h1.sh('docker create --name taken stand-in')
+        await assert.rejects(shop.run(h1, 'up -d'), /already in use/)
+        await h1.sh('docker rm taken')
+        await shop.run(h2, 'up -d --no-deps db')
+        await eventually(h1, 'cd late; starling compose ps 2>&1', new RegExp(`db is on ${name2}`))
+        await shop.run(h2, 'down db')
+        await eventually(h1, 'cd late; starling compose ps 2>&1', /^(?!.*starling:)/s)
+        assert.match(await shop.run(h1, 'up -d'), /some services have no host/)
+        assert.equal(await shop.services(h1), 'web')
+      },
+    )
 
     await t.test(
       'a service of another profile is no orphan, and any file that Compose runs is read',

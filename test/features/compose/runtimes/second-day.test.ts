@@ -5,7 +5,8 @@ import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
-import { ComposeLab, formCluster, lanNamesake, outsideAddress } from './hosts.ts'
+import { formHostPair } from './host-pair.ts'
+import { ComposeLab, lanNamesake, outsideAddress } from './hosts.ts'
 import { addressOf, ProjectFolder, serve } from './operator.ts'
 
 const nginx = `echo 'user root; pid /tmp/pid; events {} http { access_log off; server { listen 81;
@@ -21,14 +22,7 @@ const withoutProblem = (host: DockerHost, code: string) =>
 test('the second day of a project', (t) =>
   withLab('spread-second', async (lab) => {
     await using site = await ComposeLab.create(lab)
-    const h1 = await site.boot('Docker 20.10', 2)
-    const h2 = await site.boot('ufw', 5)
-    const hosts = [h1, h2] as const
-    const name1 = h1.host.name
-    const name2 = h2.host.name
-    const onBoth = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all([step(h1), step(h2)])
-    const folder = (name: string) => new ProjectFolder(name, hosts)
-    await formCluster(hosts, '--isolate')
+    const { h1, h2, name1, name2, onBoth, folder } = await formHostPair(site, '--isolate')
 
     await t.test('a service keeps its address, which nginx has resolved only once', async () => {
       const restart = 'always'
@@ -312,6 +306,25 @@ test('the second day of a project', (t) =>
         await assert.rejects(files())
       },
     )
+
+    await t.test('a label that comes from an image speaks for no container', async () => {
+      const mac = '06:53:4d:00:00:09'
+      const label = { networks: [{ name: 'back', aliases: ['web'] }], hasLocalAliases: true, mac }
+      await h1.write('/root/label', `LABEL starling.networks='${JSON.stringify(label)}'`)
+      await h1.sh('docker import -c "$(cat label)" -c "CMD sleep 600" stand-in.tar copied')
+      await using shop = await folder('copy').write({
+        services: { web: { image: 'copied', stop_grace_period: '0s' } },
+      })
+      await h1.sh('cd copy; docker compose up -d')
+      await shop.run(h1, 'up -d web')
+      assert.notEqual(
+        await h1.sh(
+          "docker inspect -f '{{.NetworkSettings.Networks.starling.MacAddress}}' copy-web-1",
+        ),
+        mac,
+      )
+      assert.doesNotMatch(await h1.sh('cat /var/lib/starling/compose-projects'), new RegExp(mac))
+    })
 
     await t.test('an external network is internal only while someone defines it so', async () => {
       await using shop = await folder('outer').write({

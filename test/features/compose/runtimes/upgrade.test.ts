@@ -46,6 +46,7 @@ test('a project keeps running through an upgrade, with its volumes and addresses
     const runs = (host: DockerHost) =>
       host.sh("docker ps -q | xargs docker inspect -f '{{.Id}} {{.State.StartedAt}}'")
     const address = await addressOf(h2, 'shop-db-1')
+    const webAddress = await addressOf(h1, 'shop-web-1')
     const assertAllIsWell = async () => {
       await eventually(
         h1,
@@ -75,6 +76,11 @@ test('a project keeps running through an upgrade, with its volumes and addresses
 
     await shop.run(h2, 'up -d --force-recreate db')
     await assertAllIsWell()
+    // Only the agent's store still knows the MAC address that the earlier version has drawn.
+    await shop.run(h1, 'down')
+    await h1.sh('systemctl restart starling; starling status --wait')
+    await shop.run(h1, 'up -d')
+    assert.equal(await addressOf(h1, 'shop-web-1'), webAddress)
     await Promise.all(hosts.map((host) => eventually(host, 'starling status')))
     await h2.sh(`trap 'systemctl start starling; starling status --wait' EXIT; systemctl stop starling
       docker exec shop-api-1 wget -qO- db/cgi-bin/who; docker exec shop-db-1 wget -qO- api/cgi-bin/who`)
