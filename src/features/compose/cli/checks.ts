@@ -15,7 +15,7 @@ import { assignedServices } from '../core/plan/placement.ts'
 import { replicasOf } from '../core/plan/project.ts'
 import { admitsHost, deployWarnings, isGlobal, pinnedHostOf } from '../core/plan/stack.ts'
 import { describeWhereabouts, formatHosts } from '../core/plan/whereabouts.ts'
-import { isChosenName } from '../core/search-domains.ts'
+import { isChosenName, isMisled, precedesSearchDomains } from '../core/search-domains.ts'
 import { composeLabelOf, listedDeclarationOf } from '../list-containers.ts'
 import { hasFlag, isDryRun, valuesOf } from './arguments.ts'
 import type { Findings } from './findings.ts'
@@ -126,23 +126,14 @@ function encryptionWarnings({ plan, status }: Findings): string[] {
     )
 }
 
-/** Docker answers such a name itself, except for a member that was created when the name was already in use. */
 function hiddenNameWarnings({ plan, docker }: Findings, selected: readonly string[]): string[] {
   const members = plan.members.filter(({ name }) => selected.includes(name))
   return members.flatMap(({ name: service, service: { hostname, container_name }, declaration }) =>
     [hostname, container_name].flatMap((name = '') => {
-      const misled = docker.neighbours.filter((each) => {
-        const { networks = [], maskedNames = [] } = listedDeclarationOf(each) ?? {}
-        const shares = networks.some((one) =>
-          declaration.networks.some((own) => own.name === one.name),
-        )
-        return (
-          name.includes('.') &&
-          isChosenName(name, plan.project.name) &&
-          !shares &&
-          !maskedNames.includes(name)
-        )
-      })
+      if (!precedesSearchDomains(name) || !isChosenName(name, plan.project.name)) return []
+      const misled = docker.neighbours.filter((each) =>
+        isMisled(name, { client: listedDeclarationOf(each), holder: declaration }),
+      )
       const names = misled.map((each) => composeLabelOf(each, 'project') ?? each.Names[0]?.slice(1))
       return misled.length > 0
         ? `Docker will answer ${name} with ${service} for ${formatShortList([...new Set(names.map(String))])} too: choose a name that they do not look up, or recreate them with starling compose`

@@ -23,7 +23,7 @@ export interface Placement {
 }
 
 export interface PublishedFile {
-  readonly node: NodeId
+  readonly nodes: readonly NodeId[]
   /** The digest of each service's networks, by the digest of its name. */
   readonly networks: ReadonlyMap<string, string>
 }
@@ -74,12 +74,18 @@ export class Directory {
     )
   }
 
-  /** Leaves out the hosts that are down. */
+  /** Lists each version of a project's file once, without the hosts that are down. */
   filesOf(project: string): PublishedFile[] {
-    return [...this.#linesWith(fileWord(project))].flatMap(({ node, words: [, digests = ''] }) => {
-      const pairs = digests.split(';').map((each) => each.split('=', 2) as [string, string])
-      return this.#isHostGone(node) ? [] : { node, networks: new Map(pairs) }
-    })
+    const lines = [...this.#linesWith(fileWord(project))].filter(
+      ({ node }) => !this.#isHostGone(node),
+    )
+    return Array.from(
+      Map.groupBy(lines, ({ words: [, digests = ''] }) => digests),
+      ([digests, all]) => ({
+        nodes: all.map(({ node }) => node),
+        networks: new Map(digests.split(';').map((each) => each.split('=', 2) as [string, string])),
+      }),
+    )
   }
 
   /**

@@ -12,7 +12,7 @@ import {
   isRunning,
   type LocalServices,
 } from './local-services.ts'
-import { namesInDocker } from './search-domains.ts'
+import { isMisled, namesInDocker, precedesSearchDomains } from './search-domains.ts'
 
 export interface ClusterSources {
   readonly directory: Pick<Directory, 'placementsIn' | 'filesOf'>
@@ -50,17 +50,15 @@ export function findUnprotected(
   return names.length > 0 ? [{ code: 'compose-unprotected', projects: names }] : []
 }
 
-/** A name with a dot reaches Docker before any search domain, and a member's links are fixed at its creation. */
 export function findHiddenNames(workloads: readonly Workload[]): Problem[] {
   return workloads.flatMap((holder) =>
     namesInDocker(holder)
-      .filter((name) => name.includes('.'))
+      .filter(precedesSearchDomains)
       .flatMap((name): Problem[] => {
-        const shared = declarationOf(holder)?.networks.map((network) => network.name) ?? []
-        const misled = workloads.filter((client) => {
-          const { networks, maskedNames = [] } = declarationOf(client) ?? {}
-          const isStranger = networks?.every((network) => !shared.includes(network.name))
-          return isStranger && client.project !== holder.project && !maskedNames.includes(name)
+        const misled = workloads.filter((each) => {
+          const client = declarationOf(each)
+          const isForeign = client && each.project !== holder.project
+          return isForeign && isMisled(name, { client, holder: declarationOf(holder) })
         })
         const projects = sorted(misled.map(({ project = '' }) => project))
         return projects.length > 0
@@ -89,15 +87,14 @@ export function findDifferingFiles(
   { directory, nameOf }: ClusterSources,
 ): Problem[] {
   const ours = file?.services.map((each) => ({ ...each, key: digestOf(each.name) })) ?? []
-  const differences = directory
-    .filesOf(project)
-    .flatMap(({ node, networks }) =>
-      ours
-        .filter((each) => (networks.get(each.key) ?? each.networks) !== each.networks)
-        .map(({ name }) => ({ name, node })),
+  const differences = directory.filesOf(project).flatMap(({ nodes, networks }) => {
+    const services = ours.filter(
+      (each) => (networks.get(each.key) ?? each.networks) !== each.networks,
     )
+    return services.length > 0 ? { nodes, services } : []
+  })
   if (differences.length === 0) return []
-  const services = sorted(differences.map(({ name }) => name))
-  const nodes = sorted(differences.map(({ node }) => nameOf(node)))
+  const services = sorted(differences.flatMap((each) => each.services.map(({ name }) => name)))
+  const nodes = sorted(differences.flatMap((each) => each.nodes.map(nameOf)))
   return [{ code: 'compose-files-differ', project, services, nodes }]
 }

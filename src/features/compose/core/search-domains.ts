@@ -6,7 +6,11 @@
  * `NAME.last.here.starling.internal` lets the agent end a search that Docker would answer with a stranger.
  */
 
-import { declarationOf, localAliasDomain } from '../../../core/addresses/declared-networks.ts'
+import {
+  declarationOf,
+  localAliasDomain,
+  type NetworkDeclaration,
+} from '../../../core/addresses/declared-networks.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 
@@ -28,6 +32,20 @@ export function namesInDocker(workload: Workload): string[] {
 
 export const isChosenName = (name: string, project: string | undefined): boolean =>
   /^[\w.-]+$/.test(name) && !['-', '_'].some((mark) => name.startsWith(`${project}${mark}`))
+
+/** A resolver asks for a name with a dot as it is, and so reaches Docker before the agent. */
+export const precedesSearchDomains = (name: string): boolean => name.includes('.')
+
+/** True if Docker answers `name` with a stranger to the client. Only a member that is younger than the name masks it. */
+export function isMisled(
+  name: string,
+  { client, holder }: Record<'client' | 'holder', NetworkDeclaration | undefined>,
+): boolean {
+  const sharesNetwork = client?.networks.some((one) =>
+    holder?.networks.some((other) => other.name === one.name),
+  )
+  return !sharesNetwork && !client?.maskedNames?.includes(name)
+}
 
 const domainPattern = `(?:anywhere|last|[0-9a-f]{8})\\.${localAliasDomain.replaceAll('.', '\\.')}`
 const suffixPattern = new RegExp(`\\.${domainPattern}$`)
