@@ -22,7 +22,7 @@ export interface NetworkDeclaration {
   readonly hasLocalAliases?: true | undefined
   /** True if the container has a search domain for its network and a closing one. Version 0.4.0 gave it one for its view. */
   readonly hasNetworkDomain?: true | undefined
-  /** True if only a gateway priority keeps the default route on another network. Compose recreates a container that lacks it. */
+  /** True if a gateway priority keeps the default route on another network. Compose recreates a container that lacks it. */
   readonly hasGatewayPriority?: true | undefined
   /** The names of other projects' containers on its host, for which Docker gives this container no answer. */
   readonly maskedNames?: readonly string[] | undefined

@@ -3,8 +3,9 @@
 import { hostname } from 'node:os'
 import { CommandError } from '../../../cli/session.ts'
 import type { StatusResponse } from '../../../wire/proto/starling.ts'
-import { type Plan, planNetworks } from '../core/plan/networks.ts'
+import { type HostFacts, type Plan, planNetworks } from '../core/plan/networks.ts'
 import type { Cluster, ServicePlacement } from '../core/plan/placement.ts'
+import type { Project } from '../core/plan/project.ts'
 import type { ComposeProjectResponse } from '../proto/starling.ts'
 import type { AgentCalls } from './agent-calls.ts'
 import type { Invocation } from './arguments.ts'
@@ -56,7 +57,7 @@ export async function gatherFindings(
       'compose-refused',
       'this host has no subnet yet: run starling status --wait',
     )
-  const plan = planNetworks(project, {
+  const plan = await planFor(compose, project, {
     ...docker,
     node: status.node,
     gateways,
@@ -74,4 +75,12 @@ export async function gatherFindings(
     hostNames: [hostname(), status.name],
     readPlacements: async () => (await ask()).placements,
   }
+}
+
+/** Few plans depend on Compose's version, and asking for it takes another process. */
+async function planFor(compose: DockerCompose, project: Project, host: HostFacts): Promise<Plan> {
+  const plan = planNetworks(project, host)
+  if (!plan.members.some(({ declaration }) => declaration.hasGatewayPriority)) return plan
+  const composeVersion = await compose.capture({ words: ['version', '--short'] })
+  return planNetworks(project, { ...host, composeVersion })
 }

@@ -173,27 +173,42 @@ test('a network with a subnet or a bridge of its own keeps the route, or the ope
     dockerWarnings(old, scope).join('\n'),
     /^the default route of a leads past the network fixed .*, then give the network a name that sorts before starling$/,
   )
+  const isWarnedWith = (composeVersion: string) =>
+    dockerWarnings(planOf(services, networks, { composeVersion }), scope).length > 0
+  const versions = ['2.24.4', 'v2.33.0', '2.33.1', '2.40.1+ds1', '5.5.1', 'dev']
+  assert.deepEqual(versions.filter(isWarnedWith), ['2.24.4', 'v2.33.0'])
   const gateways = ['10.48.0.1', 'fd00::1']
   const dualStack = planOf(services, networks, { dockerVersion: '20.10.24', gateways })
   assert.deepEqual(
     dockerWarnings(dualStack, scope).map((text) => text.replace(/.* give the network /, '')),
-    ['an IPv6 subnet and a name that sorts before starling', 'an IPv6 subnet'],
+    [
+      'enable_ipv6 with an IPv6 subnet and a name that sorts before starling',
+      'enable_ipv6 with an IPv6 subnet',
+    ],
   )
 })
 
-test('the upgrade to Docker 28 changes only the services whose default route it can correct', () => {
+test('gateway priorities change only the services whose default route may have been wrong', () => {
   const driver_opts = { 'com.docker.network.bridge.name': 'br0' }
-  const networks = { late: { name: 'vpn', driver_opts }, early: { driver_opts } }
+  const networks = {
+    late: { name: 'vpn', driver_opts },
+    early: { driver_opts },
+    lan: { driver: 'macvlan' },
+    inner: { internal: true },
+  }
   const isChanged = (key: string): boolean => {
     const [before, after] = ['27.5.1', '28.5.2'].map((dockerVersion) =>
-      formatOverride(planOf({ a: { networks: { [key]: null } } }, networks, { dockerVersion }), {
-        here: ['a'],
-        links: [],
-      }),
+      formatOverride(
+        planOf({ a: { networks: { [key]: null, inner: null } } }, networks, { dockerVersion }),
+        {
+          here: ['a'],
+          links: [],
+        },
+      ),
     )
     return before !== after
   }
-  assert.deepEqual(['late', 'early', 'default'].filter(isChanged), ['late'])
+  assert.deepEqual(['late', 'early', 'lan', 'default'].filter(isChanged), ['late', 'early'])
 })
 
 test('text comes from Compose and returns to it unchanged', () => {

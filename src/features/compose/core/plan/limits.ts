@@ -9,6 +9,7 @@ import {
   isPrimaryNetworkLocal,
   missingForDefaultRoute,
   type Plan,
+  supportsGatewayPriorities,
   wayOutOf,
 } from './networks.ts'
 import { companionsOf, type Project } from './project.ts'
@@ -58,21 +59,26 @@ export const hasLastingData = ({ services, volumes }: Project): boolean =>
     ),
   )
 
-/** Finds what Docker cannot be told before version 28, or through a printed file. */
+/** Finds what an earlier Docker cannot be told, nor any Docker through a printed file. */
 export function dockerWarnings(
   { members, host }: Plan,
   { here, isPrinted }: { readonly here: readonly string[]; readonly isPrinted: boolean },
 ): string[] {
   const local = members.filter(({ name }) => here.includes(name))
   const major = dockerMajorOf(host)
-  const remedies = { ipv6: 'an IPv6 subnet', name: `a name that sorts before ${host.network}` }
-  const rerouted = (isPrinted || major < 28 ? local : []).flatMap((member) => {
-    const [network] = wayOutOf(member) ?? []
-    const remedy = missingForDefaultRoute(member, host)
-      .map((each) => remedies[each])
-      .join(' and ')
-    return network && remedy ? { name: member.name, key: network.key, remedy } : []
-  })
+  const remedies = {
+    ipv6: 'enable_ipv6 with an IPv6 subnet',
+    name: `a name that sorts before ${host.network}`,
+  }
+  const rerouted = (isPrinted || !supportsGatewayPriorities(host) ? local : []).flatMap(
+    (member) => {
+      const [network] = wayOutOf(member) ?? []
+      const remedy = missingForDefaultRoute(member, host)
+        .map((each) => remedies[each])
+        .join(' and ')
+      return network && remedy ? { name: member.name, key: network.key, remedy } : []
+    },
+  )
   const unrecognized = local.filter((member) => major < 25 && isPrimaryNetworkLocal(member, host))
   return [
     ...Array.from(

@@ -17,6 +17,8 @@ export interface HostFacts {
   /** The agent's addresses on the bridge. */
   readonly gateways: readonly string[]
   readonly dockerVersion: string
+  /** Read only if the plan depends on it. */
+  readonly composeVersion?: string
   /** The addresses for which `host-gateway` stands in `extra_hosts`. */
   readonly hostGateways: readonly string[]
   /** The networks that Docker has here, by name. */
@@ -166,9 +168,7 @@ function planMember(
     hostname: service.hostname,
     links: links.length > 0 ? links : undefined,
     hasOwnDns: ownDns.length > 0 || undefined,
-    hasGatewayPriority:
-      (dockerMajorOf(host) >= 28 && missingForDefaultRoute({ attachments }, host).length > 0) ||
-      undefined,
+    hasGatewayPriority: needsGatewayPriority({ attachments }, host) || undefined,
     salt: saltPrefixOf(host.node) + (fnv1a(service.image ?? '') >>> 0).toString(16),
   }
   return { name, service, attachments, ownDns, declaration }
@@ -236,6 +236,23 @@ export function missingForDefaultRoute(
     ...(hasIpv6(host) && !hasIpv6Gateway(network) ? (['ipv6'] as const) : []),
     ...(compareStrings(network.name, host.network) > 0 ? (['name'] as const) : []),
   ]
+}
+
+/** Version 0.4.0 gave starling's network a priority over each kept network, whatever its name. */
+function needsGatewayPriority(
+  member: Pick<PlannedMember, 'attachments'>,
+  host: HostFacts,
+): boolean {
+  const [network] = wayOutOf(member) ?? []
+  if (!network?.keepsRoute || !supportsGatewayPriorities(host)) return false
+  return network.fate === 'kept' || missingForDefaultRoute(member, host).length > 0
+}
+
+/** Docker 28 ignores the priorities in a request of an earlier API version, as Compose sends it before 2.33.1. */
+export function supportsGatewayPriorities(host: HostFacts): boolean {
+  const [, minor, patch] = /^v?2\.(\d+)\.(\d+)/.exec(host.composeVersion ?? '') ?? []
+  const isOldCompose = Number(minor) < 33 || (minor === '33' && patch === '0')
+  return dockerMajorOf(host) >= 28 && !isOldCompose
 }
 
 export const dockerMajorOf = ({ dockerVersion }: HostFacts): number =>
