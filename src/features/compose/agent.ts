@@ -16,6 +16,7 @@ import { type ComposeContainer, expectationFor } from './core/local-services.ts'
 import { isReserved } from './core/plan/placement.ts'
 import {
   composeLabelOf,
+  isDrawnMac,
   type ListedContainer,
   listContainers,
   listedDeclarationOf,
@@ -189,9 +190,9 @@ function withoutDoubtfulMac(container: ComposeContainer, store: ProjectStore): C
 }
 
 function formerMacOf(container: ListedContainer): FormerMac[] {
-  const mac = listedDeclarationOf(container)?.mac
-  if (!mac || !ownDeclarationOf(container) || composeLabelOf(container, 'oneoff') !== 'False')
-    return []
+  const mac = fixedMacOf(listedDeclarationOf(container))
+  const isLasting = composeLabelOf(container, 'oneoff') === 'False'
+  if (!isDrawnMac(mac) || !isLasting || !ownDeclarationOf(container)) return []
   const [project = '', service = '', number = ''] = ['project', 'service', 'container-number'].map(
     (key) => composeLabelOf(container, key),
   )

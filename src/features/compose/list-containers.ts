@@ -2,6 +2,7 @@
 
 import { basename } from 'node:path'
 import {
+  fixedMacOf,
   type NetworkDeclaration,
   networksLabelKey,
   readDeclaration,
@@ -19,7 +20,9 @@ export interface ListedContainer {
   readonly Status: string
   readonly Labels: Readonly<Record<string, string>> | null
   readonly Mounts: readonly ListedMount[] | null
-  readonly NetworkSettings: { readonly Networks: Readonly<Record<string, unknown>> | null }
+  readonly NetworkSettings: {
+    readonly Networks: Readonly<Record<string, { readonly MacAddress?: string }>> | null
+  }
 }
 
 interface ListedMount {
@@ -49,15 +52,23 @@ export const listedDeclarationOf = memoized(
     readDeclaration(Labels?.[networksLabelKey]),
 )
 
-/** Returns the label only if `starling compose` has written it. The mounted files prove that, because no image can add one. */
+/** Returns the label only if `starling compose` has written it. No image can add a mounted file, or choose a MAC address. */
 export function ownDeclarationOf(container: ListedContainer): NetworkDeclaration | undefined {
+  const declaration = listedDeclarationOf(container)
   const [project = '', service = ''] = ['project', 'service'].map((key) =>
     composeLabelOf(container, key),
   )
   const prefix = mountedFileName({ project, service, kind: '' })
   const hasOwnFile = mountedNamesOf(container).some((name) => name.startsWith(prefix))
-  return hasOwnFile ? listedDeclarationOf(container) : undefined
+  const hasDrawnMac = Object.values(container.NetworkSettings.Networks ?? {}).some(
+    ({ MacAddress }) => isDrawnMac(MacAddress) && MacAddress === fixedMacOf(declaration),
+  )
+  return hasOwnFile || hasDrawnMac ? declaration : undefined
 }
+
+/** True for a MAC address that version 0.4.0 has drawn. */
+export const isDrawnMac = (mac: string | undefined): mac is string =>
+  mac?.startsWith('06:53:') === true
 
 export const mountedNamesOf = ({ Mounts }: ListedContainer): string[] =>
   (Mounts ?? []).map(({ Source }) => basename(Source))

@@ -105,6 +105,8 @@ export class ProjectStore {
       if (!keep || others.length === this.containers.length)
         this.containers = [...others, { ...container, project: name }]
     }
+    if (remove.includes('*'))
+      this.formerMacs = this.formerMacs.filter(({ project }) => project !== name)
     if (!file && add.length + remove.length === 0) return
     const before = this.projects.find((each) => each.name === name)
     const kept =

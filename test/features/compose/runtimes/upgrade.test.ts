@@ -14,6 +14,8 @@ const restart = 'always'
 const file = {
   services: {
     web: { restart, networks: ['front', 'back'], depends_on: ['db'] },
+    // With a resolv.conf of its own, it has no file of ours on Docker 20.10.
+    own: { restart, networks: ['front'], volumes: ['/etc/resolv.conf:/etc/resolv.conf:ro'] },
     api: { restart, networks: ['front', 'back'] },
     db: {
       restart,
@@ -41,12 +43,12 @@ test('a project keeps running through an upgrade, with its volumes and addresses
       `nft 'table ip seen { chain input { type filter hook input priority 0; ip daddr ${outsideAddress} counter; }; }'`,
     )
     await using shop = await new ProjectFolder('shop', hosts).write(file)
-    await Promise.all([shop.run(h1, 'up -d web'), shop.run(h2, 'up -d api db')])
+    await Promise.all([shop.run(h1, 'up -d web own'), shop.run(h2, 'up -d api db')])
     await shop.exec(h2, 'db', 'touch /data/row /anonymous/row')
     const runs = (host: DockerHost) =>
       host.sh("docker ps -q | xargs docker inspect -f '{{.Id}} {{.State.StartedAt}}'")
     const address = await addressOf(h2, 'shop-db-1')
-    const webAddress = await addressOf(h1, 'shop-web-1')
+    const addressesOnH1 = await addressOf(h1, 'shop-web-1 shop-own-1')
     const assertAllIsWell = async () => {
       await eventually(
         h1,
@@ -80,7 +82,7 @@ test('a project keeps running through an upgrade, with its volumes and addresses
     await shop.run(h1, 'down')
     await h1.sh('systemctl restart starling; starling status --wait')
     await shop.run(h1, 'up -d')
-    assert.equal(await addressOf(h1, 'shop-web-1'), webAddress)
+    assert.equal(await addressOf(h1, 'shop-web-1 shop-own-1'), addressesOnH1)
     await Promise.all(hosts.map((host) => eventually(host, 'starling status')))
     await h2.sh(`trap 'systemctl start starling; starling status --wait' EXIT; systemctl stop starling
       docker exec shop-api-1 wget -qO- db/cgi-bin/who; docker exec shop-db-1 wget -qO- api/cgi-bin/who`)

@@ -1,6 +1,7 @@
 /** Adds the settings for which Compose has no key to the definition of a member's container, in Docker's API. */
 
 import {
+  localAliasDomain,
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../../core/addresses/declared-networks.ts'
@@ -42,6 +43,9 @@ export interface NewContainer {
   readonly files: readonly (Pick<MountedFile, 'kind'> & { readonly path: string })[]
 }
 
+/** Nobody looks it up. As any local alias, it proves that the container's label is not the image's. */
+const oneOffAlias = `run.${localAliasDomain}`
+
 export function completeDefinition(
   plan: Plan,
   container: NewContainer,
@@ -82,7 +86,7 @@ export function completeEndpoint(
   { network, endpoint }: { readonly network: string; readonly endpoint: Endpoint },
 ): Endpoint {
   const aliases = isOneOff
-    ? []
+    ? [oneOffAlias]
     : localAliasesOf(plan, member, { carrier: network, containerName: name })
   const foreignNames = network === plan.host.network ? plan.host.foreignNames : []
   const forwarded = new Set([...namesForTheAgent(plan, [member]), ...foreignNames])
