@@ -134,6 +134,12 @@ test('starling is a guest', (t) =>
       assert.equal(await idOf(h1, 'shop-db'), '')
       await h2.sh(`docker run -d --name cache --network starling nginx
         docker run -d --name app --network starling --network-alias app.shop nginx httpd -f -p 8080 -h /www`)
+      // The alias is also an outside name, which Docker now hides from the shop.
+      const lookUpInDb = () => h2.sh('docker exec shop-db-1 getent hosts app.shop || true')
+      assert.notEqual(await lookUpInDb(), '')
+      const advice = await adviceFor(h2, 'compose-name-hidden')
+      await h2.sh(advice.replace('in their folder, run', 'cd shop;'))
+      assert.equal(await lookUpInDb(), '')
       await onBoth((each) => eventually(each, 'starling status'))
       await assertUnharmed()
     })
