@@ -24,7 +24,8 @@ export const formatSubnetUsage = ({
     `${prefix}: ${used} used`,
     `${resting} resting`,
     ...(withheld > 0 ? [`${withheld} left to other hosts`] : []),
-    `${free} free`,
+    // The API caps the count, which an IPv6 subnet exceeds.
+    free < Number.MAX_SAFE_INTEGER ? `${free} free` : 'over 10^15 free',
   ].join(', ')
 
 /**
