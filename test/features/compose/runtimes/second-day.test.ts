@@ -326,6 +326,26 @@ test('the second day of a project', (t) =>
       assert.doesNotMatch(await h1.sh('cat /var/lib/starling/compose-projects'), new RegExp(mac))
     })
 
+    await t.test('a container of run keeps its networks after its image is deleted', async () => {
+      await h1.sh('docker import -c "CMD sleep 600" stand-in.tar deleted')
+      // Docker 20.10 gives this MAC address to network a, so only the label tells the agent about the container.
+      const job = { image: 'deleted', networks: ['a', 'back'], mac_address: '02:00:00:00:00:0a' }
+      await using shop = await folder('once').write({
+        services: { job, db: { networks: ['back'] } },
+        networks: { a: { ipam: { config: [{ subnet: '10.200.0.0/24' }] } }, back: {} },
+      })
+      await shop.run(h2, 'up -d db')
+      await shop.run(h1, 'run -d --name task job')
+      // As after a restore from a backup, the agent has no record of which labels were the container's own.
+      await h1.sh(`docker kill task; docker wait task; docker rmi -f $(docker images -q deleted)
+        systemctl stop starling; rm /var/lib/starling/docker-labels
+        systemctl start starling; starling status --wait; docker start task`)
+      await eventually(
+        h1,
+        `docker exec task nc -w 1 ${await addressOf(h2, 'once-db-1')} 80 -e true`,
+      )
+    })
+
     await t.test('an external network is internal only while someone defines it so', async () => {
       await using shop = await folder('outer').write({
         services: { web: { networks: ['lent'] }, db: { networks: ['lent'] } },
