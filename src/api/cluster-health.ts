@@ -2,7 +2,6 @@
 
 import type { NodeHealth, ReasonForMissingHealthReport } from '../core/vocabulary/health.ts'
 import type { ConvergenceStatus } from '../core/vocabulary/view.ts'
-import { isFault } from '../messages/status/problems.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthInfo } from '../wire/proto/starling.ts'
 import { unwrapCommandResult } from './grpc-handlers.ts'
@@ -53,8 +52,7 @@ function toHostHealthInfo({ report, ...host }: NodeHealth): HostHealthInfo {
   const rest = { ...host, problems, problemCount }
   if (!convergence.converged)
     return { ...rest, state: 'not-converged', reason: whyNotConverged(convergence) }
-  const hasFault = problems.some(isFault) || problemCount > problems.length
-  return { ...rest, state: hasFault ? 'problems' : 'ok', reason: '' }
+  return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
 }
 
 const missingReportReasons: Readonly<Record<ReasonForMissingHealthReport, string>> = {

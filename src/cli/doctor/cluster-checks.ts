@@ -1,7 +1,7 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
 import { formatCountedNoun, formatShortList } from '../../core/text/format-list.ts'
-import { nestProblemsUnderCauses } from '../../messages/status/problems.ts'
+import { isFault, nestProblemsUnderCauses } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,
   type CheckFinding,
@@ -119,7 +119,7 @@ function checkProblems({ status }: AgentFacts): OneOrMoreFindings {
       mend: depth === 0 ? fix : 'fix the problem above, which causes it',
     }
   })
-  const more = status.problems.length - nested.length
+  const more = status.problems.filter(isFault).length - nested.filter(isFault).length
   if (more > 0)
     findings.push(
       warningFinding(formatCountedNoun(more, 'more problem'), 'starling status --json shows all'),

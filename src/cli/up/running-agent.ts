@@ -162,9 +162,9 @@ export function printNetworkStatus(status: StatusResponse, steps: StepReporter):
   const isPrinted = (fix: string) => fix.split('; ').every((part) => steps.commands.includes(part))
   // The agent takes a moment to notice that this command has prepared the next boot.
   const hasPreparedBoot = steps.reported.some(({ subject }) => subject === 'kernel')
-  const problems = status.problems.filter(
-    ({ code }) => !(hasPreparedBoot && code === 'lost-at-boot'),
-  )
+  const problems = status.problems
+    .filter(isFault)
+    .filter(({ code }) => !(hasPreparedBoot && code === 'lost-at-boot'))
   for (const { message, code, mend: fix } of problems.slice(0, problemsShownMax))
     steps.print(
       'warning',

@@ -50,7 +50,8 @@ export const healthReportLimits = { problems: 3, textLength: 400, reportBytes: 8
 
 /**
  * Builds this node's health report. Omits `node-down` problems and the problems that they cause, because the
- * cluster-wide health survey already shows each failed node.
+ * cluster-wide health survey already shows each failed node. Omits notes too, because any reported problem fails the
+ * survey, also on a node of an earlier version.
  */
 export function buildOwnHealthReport(
   view: AgentView,
@@ -62,7 +63,10 @@ export function buildOwnHealthReport(
   const own = all.flatMap((problem, at) => {
     const cause = all[causes[at] ?? -1]
     if (problem.code === 'node-down' || cause?.code === 'node-down') return []
-    return { code: problem.code, ...describe(problem), isEffect: cause !== undefined }
+    const text = describe(problem)
+    return text.level === 'info'
+      ? []
+      : { code: problem.code, ...text, isEffect: cause !== undefined }
   })
   const rank = (level: SeverityLevel) => levelsBySeverity.indexOf(level)
   const problems = own

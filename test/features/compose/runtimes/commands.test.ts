@@ -79,6 +79,19 @@ test('the commands of Compose across two hosts', (t) =>
       },
     )
 
+    await t.test('however many notes there are, no command counts them as problems', async () => {
+      const db = { volumes: ['data:/data'] }
+      await using shop = await folder('notes').write({
+        services: { a: db, b: db, c: db, d: db },
+        volumes: { data: {} },
+      })
+      await onBoth((host) => shop.run(host, 'up -d a b c d'))
+      await onBoth((host) => eventually(host, 'starling status --json', /"d of the project notes/))
+      await eventually(h1, 'starling status --cluster')
+      assert.doesNotMatch(await h1.sh('starling doctor || true'), /more problem/)
+      assert.doesNotMatch(await h1.sh('starling up 2>&1'), /separate volumes/)
+    })
+
     await t.test('the same command on each host starts a stack file', async () => {
       const on = (...constraints: string[]) => ({ placement: { constraints } })
       const networks = ['mesh']
