@@ -28,6 +28,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   cni: async () => (await import('./cni.ts')).cni,
   names: async () => (await import('./names.ts')).names,
   'name-spread': async () => (await import('./name-spread.ts')).nameSpread,
+  labels: async () => (await import('./labels.ts')).labels,
   pods: async () => (await import('./pods.ts')).pods,
   policy: async () => (await import('./policy.ts')).policy,
   services: async () => (await import('./services.ts')).services,

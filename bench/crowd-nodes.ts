@@ -27,6 +27,8 @@ export interface CrowdShape {
   readonly hasAliases?: boolean
   /** Services in the cluster, each with a container on three played nodes. */
   readonly services?: number
+  /** How many played nodes share the labels of ten containers each. */
+  readonly sharingHosts?: number
   /** How often a tenth of the hosts can be lost and return. */
   readonly outages?: number
   readonly latecomers?: Latecomers
@@ -152,7 +154,7 @@ export class CrowdNodes {
   listsOf(index: number): ReadonlyMap<string, PagedList> {
     const known = this.#lists.get(index)
     if (known) return known
-    const { names = 0, services = 0, hasAliases } = this.shape
+    const { names = 0, services = 0, sharingHosts = 0, hasAliases } = this.shape
     const { first } = subnetAt(this.pool, BigInt(index))
     const addressAt = (at: number) => address(4, first + BigInt(at + 2)).text
     const ofNames = Array.from({ length: names }, (_, at) => {
@@ -173,6 +175,12 @@ export class CrowdNodes {
       lists.set('names', replaceAllLinesOfList(emptyPagedList, ofNames, truncatedSha256))
     if (services > 0)
       lists.set('services', replaceAllLinesOfList(emptyPagedList, ofServices, truncatedSha256))
+    if (index < sharingHosts) {
+      const ofLabels = Array.from({ length: 10 }, (_, at) =>
+        sharedLineOf(addressAt(at), nameOf(index, at)),
+      )
+      lists.set('labels', replaceAllLinesOfList(emptyPagedList, ofLabels, truncatedSha256))
+    }
     this.#lists.set(index, lists)
     return lists
   }
@@ -186,6 +194,28 @@ export class CrowdNodes {
 
 export const nameOf = (host: number, container: number): string =>
   `project${host}-service-${container}`
+
+/** Six labels, as the median container with Traefik's labels has in public Compose files. */
+export function sharedLineOf(address: string, name: string): string {
+  const router = `traefik.http.routers.${name}`
+  const labels = [
+    ['traefik.enable', 'true'],
+    [`${router}.rule`, `Host(\`${name}.example.com\`)`],
+    [`${router}.entrypoints`, 'websecure'],
+    [`${router}.tls.certresolver`, 'letsencrypt'],
+    [`${router}.middlewares`, 'secure-headers@file'],
+    [`traefik.http.services.${name}.loadbalancer.server.port`, '8080'],
+  ]
+  const facts = {
+    name,
+    project: name,
+    service: 'web',
+    labels,
+    ports: ['8080/tcp'],
+    health: 'healthy',
+  }
+  return `${address} ${JSON.stringify(facts)}`
+}
 
 /** In the last block of the pool, for which a crowd with services leaves room. */
 export const serviceAddressOf = (service: number): string =>

@@ -23,7 +23,7 @@ while read -r file; do rm -f "$home/$file"; done < $home/installed/files
 rm -rf $home/installed $home/dist/cache /var/cache/starling
 find $home -depth -type d -empty -delete || true
 [ ! -e $home ] || echo "kept $home, which has other files"
-rmdir /var/lib/starling /run/starling /etc/systemd/system/docker.service.d 2> /dev/null || true
+rmdir /var/lib/starling /run/starling/shared/labels /run/starling/shared /run/starling /etc/systemd/system/docker.service.d 2> /dev/null || true
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi

@@ -35,6 +35,7 @@ const policyLayers = ['allowed', 'rules', 'placement']
 const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
   compose: ['docker'],
   image: ['docker'],
+  labels: ['docker'],
   podman: ['cni'],
   policy: ['kubernetes'],
 }

@@ -33,6 +33,7 @@ export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['discovery', 'test/features/discovery/e2e/discover.test.ts'],
   ['fast-path', 'test/features/fast-path/e2e/any-kernel.test.ts'],
   ['image', 'test/features/image/runtimes/other-dockers.test.ts'],
+  ['labels', 'test/features/image+labels/runtimes/traefik.test.ts'],
   ['metrics', 'test/features/metrics/e2e/metrics.test.ts'],
   ['names', 'test/runtimes/up.test.ts'],
   ['page', 'test/features/page/e2e/page.test.ts'],

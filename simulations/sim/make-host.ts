@@ -46,7 +46,7 @@ export const clusterName = 'simulation'
 const port = 7946
 
 /** By default, simulated agents run with container DNS names and service addresses, and no other optional features. */
-const defaultSettings = { dns: true, isolate: 'off' } as never
+const defaultSettings = { shareLabels: [], dns: true, isolate: 'off' } as never
 const enabledFeatures = features.filter((feature) => feature.isEnabled?.(defaultSettings))
 const defaultStateMachines = (
   await Promise.all(

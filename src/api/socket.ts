@@ -5,7 +5,7 @@ import { chownSync, readFileSync } from 'node:fs'
 import { lstat, mkdir, unlink } from 'node:fs/promises'
 import { connect, type Server, type Socket } from 'node:net'
 import { dirname } from 'node:path'
-import type { Clock } from '../ports/clock.ts'
+import { type Clock, runRepeatedly } from '../ports/clock.ts'
 import {
   CodedError,
   errorCodeOf,
@@ -24,14 +24,14 @@ export class SocketError extends CodedError<
 }
 
 /**
- * Listens with mode 0660, or 0600 for root only. Replaces a stale socket, but fails if a server is still listening on
+ * Listens with mode 0660, unless `mode` says otherwise. Replaces a stale socket, but fails if a server is still listening on
  * it. `flag` is the setting to mention in errors.
  */
 export async function listenOnSocket(
   server: Server,
   path: string,
   flag: '--socket' | '--state-dir' | '--docker-plugin' = '--socket',
-  mode: 0o660 | 0o600 = 0o660,
+  mode: 0o660 | 0o600 | 0o666 = 0o660,
 ): Promise<void> {
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })
@@ -46,6 +46,46 @@ export async function listenOnSocket(
     )
   }
 }
+
+/**
+ * Calls `listen` until it succeeds, and again if the socket's file is removed or replaced. `report` gets each error, and
+ * undefined after each success.
+ */
+export function keepListening(
+  server: Server,
+  options: {
+    readonly path: string
+    readonly clock: Clock
+    listen(): Promise<void>
+    report(thrown: unknown): void
+  },
+): ReturnType<typeof runRepeatedly> {
+  const { path, clock, listen, report } = options
+  let ownFile: string | undefined
+  return runRepeatedly(clock, async () => {
+    try {
+      if (server.listening) {
+        if ((await identifyFile(path)) === ownFile) return checkIntervalMs
+        // Closing the server removes the other socket, such as that of a relay which an installation from the image has left.
+        server.close()
+      }
+      await listen()
+      ownFile = await identifyFile(path)
+      report(undefined)
+      return checkIntervalMs
+    } catch (thrown) {
+      report(thrown)
+      return retryMs
+    }
+  })
+}
+
+const identifyFile = async (path: string): Promise<string | undefined> =>
+  (await lstat(path, { bigint: true }).catch(ignoreMissingFile))?.ino.toString()
+
+/** Shorter than the 15 s for which dockerd retries a call to its driver. */
+const checkIntervalMs = 5_000
+const retryMs = 30_000
 
 /** Removes a stale socket file. Rejects with a SocketError if a server is still listening on it. */
 export async function removeStaleSocket(path: string): Promise<void> {

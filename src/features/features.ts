@@ -8,6 +8,7 @@ import { fastPathFeature } from './fast-path/feature.ts'
 import type { Feature } from './feature.ts'
 import { imageFeature } from './image/feature.ts'
 import { kubernetesFeature } from './kubernetes/feature.ts'
+import { labelsFeature } from './labels/feature.ts'
 import { metricsFeature } from './metrics/feature.ts'
 import { namesFeature } from './names/feature.ts'
 import { pageFeature } from './page/feature.ts'
@@ -20,7 +21,7 @@ import { stellarFeature } from './stellar/feature.ts'
  * Features start in this order, so each comes after the features that it uses:
  * - `docker` and `cni` use `policy`.
  * - `names` uses `services` and `docker`.
- * - `compose` uses `docker`.
+ * - `compose` and `labels` use `docker`.
  * - `cni` uses `names`.
  *
  * The order is also a priority. If the record that this node gossips reaches its size limit, the fields of the last
@@ -32,6 +33,7 @@ export const features: readonly Feature[] = [
   dockerFeature,
   namesFeature,
   composeFeature,
+  labelsFeature,
   podmanFeature,
   cniFeature,
   kubernetesFeature,

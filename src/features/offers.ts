@@ -6,7 +6,7 @@
 import { networksLabelKey } from '../core/addresses/declared-networks.ts'
 import type { PortRange } from '../core/addresses/label-text.ts'
 import type { BridgePort, Lease } from '../core/addresses/lease.ts'
-import type { Workload } from '../core/addresses/workload.ts'
+import type { Label, Workload } from '../core/addresses/workload.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
 
@@ -23,6 +23,7 @@ declare module '../core/vocabulary/view.ts' {
     readonly names?: ContainerNamesView
     readonly services?: ServicesView
     readonly declaredNetworks?: DeclaredNetworksView
+    readonly sharedLabels?: SharedLabelsView
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
@@ -56,13 +57,24 @@ export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly
   services: ['starling.address', 'starling.check', 'starling.lan'],
 }
 
-/**
- * True if the container's labels suggest that it could be a backend of a service. The agent tracks the readiness of
- * these containers in `Workload.state`.
- */
+/** True if the container's labels suggest that it could be a backend of a service. */
 export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => key !== networksLabelKey && !labelKeysByFeature.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeysByFeature.services.includes(key))
+
+/** True if the agent tracks the container's readiness in `Workload.state`. */
+export const isReadinessTracked = (workload: Workload): boolean =>
+  mayBeServiceBackend(workload) || workload.sharedLabels !== undefined
+
+/** Where a container mounts the socket that lists the shared labels, below the directory of the agent's own socket. */
+export const sharedLabelsDirectory = 'shared/labels'
+
+export interface SharedLabelsView {
+  /** True if the setting `shareLabels` selects the label. */
+  selects(label: Label): boolean
+  /** True if a container of another host shares a label under the prefix. */
+  isUsedElsewhere(prefix: string): boolean
+}
 
 /**
  * Waits until the network policy rules are in place for the container with these new leases. Resolves with undefined if

@@ -53,6 +53,7 @@ before(async () => {
     names: fakeContainerNamesView,
     services: fakeServicesView,
     fastPath: { obstacle: undefined },
+    labels: { prefixes: ['traefik'], containers: [], isComplete: true, nodesNotSharing: ['h9'] },
     own,
   }
   agent = await startFakeAgent(viewWithAllFields)

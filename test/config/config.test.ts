@@ -78,6 +78,7 @@ const samples: Readonly<Record<string, string>> = {
   refuseRelay: 'true',
   dns: 'true',
   fastPath: 'true',
+  shareLabels: 'traefik',
   dnsResolver: '10.0.1.1',
   publicAddress: '203.0.113.7',
   mtu: '1400',

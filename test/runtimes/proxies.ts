@@ -1,5 +1,5 @@
 /**
- * Tests the proxy configurations in docs/guides/proxies.md with the real proxies. The backend is the `api` service of
+ * Tests the configurations by name in docs/guides/proxies.md with the real proxies. The backend is the `api` service of
  * the example project `store`, on two hosts.
  */
 
@@ -16,6 +16,14 @@ const proxyGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/proxies.m
 const dockerGuideBlock = (index: number) =>
   readCodeBlockFromGuide('docs/reference/compose.md', 'Without starling compose', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
+
+const traefikLabels = proxyGuideBlock('Traefik by name')
+const labelsOfTwoSites = [
+  traefikLabels,
+  ...(traefikLabels.match(/^.*traefik\.http.*/gm) ?? []).map((line) =>
+    line.replace(/\bapi\b(?!\.store)/g, 'second'),
+  ),
+].join('\n')
 
 const proxies = {
   // Keep-alive is turned off, so that even sequential requests are spread over the backends.
@@ -37,7 +45,7 @@ const proxies = {
     words: '-e stderr -c FILE',
   },
   prometheus: {
-    settings: proxyGuideBlock('Prometheus'),
+    settings: proxyGuideBlock('Prometheus by name'),
     words: '--web.listen-address :80 --config.file FILE',
   },
 }
@@ -49,7 +57,7 @@ const composeServiceYaml = (name: string, words: string): string => `
     environment: [PATH=/edge/bin:/edge/sbin:/bin:/usr/sbin, LD_LIBRARY_PATH=/edge/lib/x86_64-linux-gnu]
     volumes: [.:/edge, /run/docker.sock:/var/run/docker.sock]
 ${indented(dockerGuideBlock(0))}
-${name === 'traefik' ? indented(proxyGuideBlock('Traefik')) : ''}`
+${name === 'traefik' ? indented(labelsOfTwoSites) : ''}`
 
 export async function testExamplesInProxyGuide(t: TestContext, host: DockerHost): Promise<void> {
   await copyPrograms(host.outerPathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])

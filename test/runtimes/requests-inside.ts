@@ -1,14 +1,15 @@
 /**
- * The program that services.ts runs inside a namespace. It requests a URL every 10 ms, each time on a new connection.
+ * The program that requests.ts runs inside a namespace. It requests a URL every 10 ms, each time on a new connection.
  */
 
 import { get } from 'node:http'
 import { text } from 'node:stream/consumers'
 
-const [url = ''] = process.argv.slice(2)
+const [url = '', host] = process.argv.slice(2)
+const headers = host ? { host } : {}
 const requestTimer = setInterval(() => {
   const report = console.log.bind(null, Date.now())
-  get(url, { agent: false, signal: AbortSignal.timeout(10_000) }, (response) =>
+  get(url, { headers, agent: false, signal: AbortSignal.timeout(10_000) }, (response) =>
     text(response).then(
       (body) => report(response.statusCode, body.split('\n')[0]),
       (error) => report('failed', error.message),

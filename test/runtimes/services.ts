@@ -3,47 +3,15 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { testExamplesInProxyGuide } from './proxies.ts'
+import { startRequests } from './requests.ts'
 
 const servicesGuideBlock = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
 const compose = 'starling compose --project-directory store'
-const requestScript = new URL('./requests-inside.ts', import.meta.url).pathname
-
-interface RequestResult {
-  /** When the request began. */
-  readonly startedAtMs: number
-  readonly endedAtMs: number
-  /** The status and first line of the response, such as `200 NAME answers CALLER`. */
-  readonly text: string
-}
-
-async function startRequests({ namespace }: LabHost, url: string) {
-  const answers: RequestResult[] = []
-  const program = await LineBasedProcess.startInNamespace(
-    namespace,
-    [process.execPath, requestScript, url],
-    ([at, ...words]) =>
-      answers.push({ startedAtMs: Number(at), endedAtMs: Date.now(), text: words.join(' ') }),
-  )
-  return {
-    answers,
-    /** Waits until a request sent after this call gets a result that begins with `prefix`. */
-    waitForResult(prefix: string) {
-      const from = Date.now()
-      return until(
-        () => `${prefix}, not ${answers.at(-1)?.text}`,
-        () =>
-          answers.some(({ startedAtMs, text }) => startedAtMs > from && text.startsWith(prefix)),
-      )
-    },
-    [Symbol.asyncDispose]: () => program.stop(),
-  }
-}
 
 export async function testExamplesInServicesGuide(
   t: TestContext,

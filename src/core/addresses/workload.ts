@@ -36,6 +36,16 @@ export interface Workload {
    * the operator.
    */
   readonly imageLabels?: readonly Label[]
+  /** The labels that the setting `shareLabels` selects, as the operator has set them. */
+  readonly sharedLabels?: readonly Label[]
+  /** The keys of the selected labels that may come from the image. */
+  readonly unsharedLabelKeys?: readonly string[]
+  /** The exposed ports, such as `80/tcp`. Like the next two fields, it is set only beside `sharedLabels`. */
+  readonly ports?: readonly string[]
+  /** `starting`, `healthy` or `unhealthy`. Unset without a health check. */
+  readonly health?: string
+  /** The host's boot in which the container was described. */
+  readonly bootId?: string
   readonly podUid?: string
   /** Set for a container of podman. `unlisted`: the agent did not find it in podman's database, which has the labels. */
   readonly podman?: 'listed' | 'unlisted'

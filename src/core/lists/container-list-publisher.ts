@@ -93,8 +93,7 @@ export class ContainerListPublisher {
     else if (this.#nodesWithOlderAgent.delete(node) && this.#nodesWithOlderAgent.size === 0)
       this.#updateLegacyOmittedCounts([])
     const lacksTexts = this.#nodesWithOlderAgent.size > 0 && !this.#embedsLegacyCopies
-    if (lacksTexts && this.#lists.some(({ appearsInRecord }) => appearsInRecord))
-      this.#context.wake('record')
+    if (lacksTexts && this.#lists.some(needsText)) this.#context.wake('record')
   }
 
   /**
@@ -107,9 +106,7 @@ export class ContainerListPublisher {
     const heads = this.#lists.map((list) => list.takeVersionHeader(now))
     const lists = heads.filter((_, at) => this.#lists[at]?.appearsInRecord)
     this.#embedsLegacyCopies = this.#nodesWithOlderAgent.size > 0
-    let withText = this.#embedsLegacyCopies
-      ? this.#lists.filter(({ appearsInRecord }) => appearsInRecord)
-      : []
+    let withText = this.#embedsLegacyCopies ? this.#lists.filter(needsText) : []
     const sealed = (more: Pick<NodeRecord, 'lists'>): SignedEntry => {
       const extensions = withText.map(({ extension }) => extension)
       return config.signEntry({ ...record, ...more, ...(extensions.length > 0 && { extensions }) })
@@ -179,3 +176,7 @@ export class ContainerListPublisher {
       : changed
   }
 }
+
+/** A receiver would take an empty text for the list until it has the pages. */
+const needsText = ({ appearsInRecord, kind }: PublishedContainerList): boolean =>
+  appearsInRecord && kind.bytesMax > 0

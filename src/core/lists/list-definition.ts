@@ -43,6 +43,14 @@ export const defineLineBasedList = (field: LegacyRecordField): ContainerListDefi
   fromLegacyString: splitPageIntoLines,
 })
 
+/** Defines a list that agents before 0.3.0 do not read, so that records never carry it as a string. */
+export const defineListWithoutText = (name: string): ContainerListDefinition => ({
+  name,
+  bytesMax: 0,
+  toLegacyString: () => ({ text: '', omittedCount: 0 }),
+  fromLegacyString: () => [],
+})
+
 /** True if the node publishes the given container list, in either the current or the legacy format. */
 export const publishesContainerList = (
   record: NodeRecord | undefined,

@@ -132,7 +132,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   })
 
   let directoryOnHost: string | undefined
-  offers.dockerObserver = tracker
+  offers.dockerObservers = [...(offers.dockerObservers ?? []), tracker]
   offers.findDeclaredContainer = async (mac) => {
     const declared = store.containerWith(mac)
     // Another tool may just have created a member, whose label decides what this container may do at first.

@@ -5,6 +5,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { DockerClient, DockerEvent } from '../docker/docker-client.ts'
 import type { DockerObserver } from '../docker/docker-event-watcher.ts'
 import { composeLabelKey } from '../docker/workload.ts'
+import { labelReadersFor } from './core/list.ts'
 import type { ComposeContainer, ContainerState } from './core/local-services.ts'
 import {
   composeLabelOf,
@@ -130,6 +131,7 @@ const describe = (listed: ListedContainer, phase: Phase | undefined): ComposeCon
   declaration: listedDeclarationOf(listed),
   state: stateOf(listed, phase),
   hasData: dataMountsOf(listed).length > 0,
+  labelReaders: labelReadersFor(listed.Labels),
 })
 
 /** Reads a status such as `Up 5 seconds (healthy)` or `Exited (0) 2 days ago`. */

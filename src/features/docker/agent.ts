@@ -29,7 +29,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           ...context,
           stateDir,
           findUnresponsive,
-          observer: context.offers.dockerObserver,
+          observers: context.offers.dockerObservers,
           engine: createDockerClient(`unix://${dockerSocket}`),
           identifyDockerd: readDockerdInstanceId,
           driver: basename(dockerPlugin, '.sock'),

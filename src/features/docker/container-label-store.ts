@@ -32,8 +32,8 @@ export class ContainerLabelStore {
     return this.#byId.get(id)
   }
 
-  set(id: string, { project, service, labels, imageLabels }: WorkloadLabels): void {
-    const labelled = createWorkload({ project, service, labels, imageLabels })
+  set(id: string, { project, service, labels, imageLabels, sharedLabels }: WorkloadLabels): void {
+    const labelled = createWorkload({ project, service, labels, imageLabels, sharedLabels })
     if (isDeepEqual(labelled, this.labelsOf(id))) return
     this.#byId.set(id, labelled)
     this.lastWrite = this.#write()

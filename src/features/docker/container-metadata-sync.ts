@@ -6,7 +6,7 @@ import { createWorkload, type Label, type Workload } from '../../core/addresses/
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { mayBeServiceBackend } from '../offers.ts'
+import { isReadinessTracked } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { ContainerLabelStore } from './container-label-store.ts'
 import {
@@ -23,11 +23,12 @@ import {
   hasWorkloadLabels,
   notReadyReasonOf,
   type WorkloadLabels,
+  withSharedLabels,
   workloadLabelsOf,
 } from './workload.ts'
 
 export interface ContainerMetadataSyncDeps
-  extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock'> {
+  extends Pick<DaemonContext, 'agentControl' | 'reportProblem' | 'clock' | 'bootId'> {
   readonly engine: Pick<
     DockerClient,
     'runningContainers' | 'inspectContainer' | 'imageLabels' | 'attachedContainers'
@@ -82,6 +83,7 @@ export class ContainerMetadataSync {
     this.index.keepOnly(ids)
     this.#sharedNamespaceWarnings?.keepOnly(ids)
     this.containersToRetry.clear()
+    await this.#markMissedStops(running.flatMap(({ endpoints }) => endpoints))
     for (const { id, endpoints, networkOwner } of running) {
       const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
       if (isOurs || agentControl.view().names || (networkOwner && this.#sharedNamespaceWarnings))
@@ -169,7 +171,7 @@ export class ContainerMetadataSync {
     Object.assign(this.#changesDuringInspect.get(id) ?? {}, state)
     const before = this.index.byId(id)
     const labelled = before && this.#storedWorkloadOf(before)
-    if (!labelled || !mayBeServiceBackend(labelled)) return
+    if (!labelled || !isReadinessTracked(labelled)) return
     const container = { ...before, ...state }
     this.index.set(container)
     await this.#storeMetadataInLeases(container, labelled)
@@ -187,6 +189,20 @@ export class ContainerMetadataSync {
       if (this.#deps.clock.now() < until) continue
       this.#stoppingUntil.delete(id)
       await this.handleStateChange(id, {})
+    }
+  }
+
+  /** Ends the sharing of containers that have stopped while the agent was not watching. Their leases last longer. */
+  async #markMissedStops(running: readonly DockerEndpoint[]): Promise<void> {
+    const { agentControl } = this.#deps
+    const { ipam, sharedLabels } = agentControl.view()
+    if (!sharedLabels) return
+    const inUse = new Set(running.flatMap((endpoint) => this.#leasesOf(endpoint)))
+    for (const lease of ipam.leases()) {
+      const { attachment, address, workload } = lease
+      if (!workload?.sharedLabels || inUse.has(lease)) continue
+      const details = { workload: { ...workload, state: 'stopping' } } as const
+      await agentControl.command({ type: 'describe', attachment, address, details })
     }
   }
 
@@ -241,20 +257,26 @@ export class ContainerMetadataSync {
    * use.
    */
   async #separateLabelsByOrigin(container: InspectedContainer): Promise<WorkloadLabels> {
-    if (!hasWorkloadLabels(container.labels)) return {}
+    const { sharedLabels } = this.#deps.agentControl.view()
+    const selected = [...container.labels].filter((label) => sharedLabels?.selects(label))
+    if (!hasWorkloadLabels(container.labels) && selected.length === 0) {
+      this.#labelOrigins.delete(container.id)
+      return {}
+    }
     const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
     const known = image
       ? workloadLabelsOf(container, image)
       : (this.#labelOrigins.labelsOf(container.id) ?? this.#storedWorkloadOf(container))
-    if (known) this.#labelOrigins.set(container.id, known)
-    return known ?? workloadLabelsOf(container, undefined)
+    const all = withSharedLabels(known ?? workloadLabelsOf(container, undefined), selected, image)
+    if (known) this.#labelOrigins.set(container.id, all)
+    return all
   }
 
   async #storeMetadataInLeases(
     container: InspectedContainer,
     labelled: WorkloadLabels,
   ): Promise<void> {
-    const { agentControl, onMetadataStored } = this.#deps
+    const { agentControl, onMetadataStored, bootId } = this.#deps
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
@@ -263,8 +285,13 @@ export class ContainerMetadataSync {
       const run = {
         state: notReadyReasonOf(container, { isStopping }),
         startedAt: container.startedAt,
+        ...(facts.sharedLabels && {
+          ports: container.ports,
+          health: container.hasHealthCheck ? container.health : '',
+          bootId,
+        }),
       }
-      const workload = mayBeServiceBackend(facts) ? createWorkload({ ...facts, ...run }) : facts
+      const workload = isReadinessTracked(facts) ? createWorkload({ ...facts, ...run }) : facts
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await agentControl.command({ type: 'describe', attachment, address, details })

@@ -37,6 +37,8 @@ export interface InspectedContainer {
   readonly endpoints: readonly DockerEndpoint[]
   /** The name servers given with `--dns`. */
   readonly resolvers: readonly string[]
+  /** The exposed ports, such as `80/tcp`. */
+  readonly ports: readonly string[]
   readonly isRunning: boolean
   readonly isPaused: boolean
   /** The start time, which identifies one run of the container. */
@@ -321,7 +323,7 @@ const parseAttachedContainers = (network: unknown) =>
 
 function parseContainer(value: unknown): InspectedContainer {
   const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOrEmpty(value)
-  const { StopSignal, StopTimeout } = objectOrEmpty(Config)
+  const { StopSignal, StopTimeout, ExposedPorts } = objectOrEmpty(Config)
   const health = stringOrEmpty(objectOrEmpty(objectOrEmpty(State).Health).Status)
   const stopSeconds = typeof StopTimeout === 'number' ? StopTimeout : 10
   const networks = Object.entries(objectOrEmpty(objectOrEmpty(NetworkSettings).Networks))
@@ -346,6 +348,7 @@ function parseContainer(value: unknown): InspectedContainer {
       }
     }),
     resolvers: arrayOrEmpty(objectOrEmpty(HostConfig).Dns).map(stringOrEmpty),
+    ports: [...new Set(Object.keys(objectOrEmpty(ExposedPorts)).map(normalizePort))],
     isRunning: objectOrEmpty(State).Running === true,
     isPaused: objectOrEmpty(State).Paused === true,
     startedAt: stringOrEmpty(objectOrEmpty(State).StartedAt),
@@ -360,6 +363,12 @@ function parseContainer(value: unknown): InspectedContainer {
     ),
     error: stringOrEmpty(objectOrEmpty(State).Error),
   }
+}
+
+/** Compose passes `expose` on as it is written, such as `80` or `8000-8010/tcp`. A range counts as its first port. */
+function normalizePort(text: string): string {
+  const [numbers = '', protocol = 'tcp'] = text.toLowerCase().split('/')
+  return `${Number.parseInt(numbers, 10)}/${protocol}`
 }
 
 /** Parses a signal as Docker does: a number, or a name with or without SIG. Real-time signals use glibc's numbers. */

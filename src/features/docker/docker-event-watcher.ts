@@ -21,7 +21,7 @@ import { releaseStaleLeases } from './stale-leases.ts'
 import { hasWorkloadLabels } from './workload.ts'
 
 export interface DockerWatchDeps
-  extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem'> {
+  extends Pick<DaemonContext, 'agentControl' | 'effects' | 'clock' | 'reportProblem' | 'bootId'> {
   readonly engine: DockerClient
   /** Returns an identifier of the running dockerd, or an empty string if none is running. */
   readonly identifyDockerd: () => Promise<string>
@@ -29,7 +29,7 @@ export interface DockerWatchDeps
   readonly driver: string
   readonly stateDir: string
   readonly findUnresponsive: UnresponsiveAddressFinder
-  readonly observer?: DockerObserver | undefined
+  readonly observers?: readonly DockerObserver[] | undefined
 }
 
 /** Lets another feature follow Docker over the watcher's connection. A rejection makes the watcher connect again. */
@@ -42,7 +42,7 @@ export interface DockerObserver {
 
 declare module '../../ports/offers.ts' {
   interface ApisOfferedByFeatures {
-    dockerObserver?: DockerObserver
+    dockerObservers?: readonly DockerObserver[]
   }
 }
 
@@ -211,7 +211,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     )
       return
     const connection = new AbortController()
-    connection.signal.addEventListener('abort', () => this.#deps.observer?.handleDisconnected())
+    connection.signal.addEventListener('abort', () => {
+      for (const observer of this.#deps.observers ?? []) observer.handleDisconnected()
+    })
     this.#connection = connection
     this.#lastAttempt = { instance, retryAt: 0 }
     this.#hasListed = false
@@ -236,13 +238,14 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#failures = 0
     this.#reportProblem(undefined)
     await this.#health.handleConnected()
-    await this.#deps.observer?.handleConnected(this.#deps.engine)
+    const { observers = [], engine } = this.#deps
+    await Promise.all(observers.map((observer) => observer.handleConnected(engine)))
     this.#metadata.pruneStoredLabels().catch(failed)
     releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
     // Handle events concurrently, because inspecting a container blocks until it has started.
     for await (const change of changes) {
       this.#handleEvent(change).catch(failed)
-      this.#deps.observer?.handleEvent(change).catch(failed)
+      for (const observer of observers) observer.handleEvent(change).catch(failed)
     }
     throw new Error('Docker closed the connection')
   }

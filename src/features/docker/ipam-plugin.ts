@@ -3,12 +3,10 @@
  * failure and retries.
  */
 
-import { lstat } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import { listenOnSocket, withGracefulClose } from '../../api/socket.ts'
+import { keepListening, listenOnSocket, withGracefulClose } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
-import { runRepeatedly } from '../../ports/clock.ts'
-import { errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { readBody } from './docker-client.ts'
 import {
@@ -39,23 +37,14 @@ export async function serveDockerIpamPlugin(
   server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
   const { close } = withGracefulClose(server, clock)
-  let ownFile: string | undefined
-  const opening = runRepeatedly(clock, async () => {
-    try {
-      if (server.listening) {
-        if ((await identifyFile(socket)) === ownFile) return checkIntervalMs
-        // The file has been removed or replaced, as by a relay that an installation from the image has left. Closing the
-        // server removes the other socket.
-        server.close()
-      }
-      await listenOnSocket(server, socket, '--docker-plugin')
-      ownFile = await identifyFile(socket)
-      reportProblem({ ...report, reason: '', active: false })
-      return checkIntervalMs
-    } catch (thrown) {
-      reportProblem({ ...report, reason: errorMessageOf(thrown), active: true })
-      return retryMs
-    }
+  const opening = keepListening(server, {
+    path: socket,
+    clock,
+    listen: () => listenOnSocket(server, socket, '--docker-plugin'),
+    report(thrown) {
+      const active = thrown !== undefined
+      reportProblem({ ...report, reason: active ? errorMessageOf(thrown) : '', active })
+    },
   })
   await opening.firstRun
   return {
@@ -67,12 +56,6 @@ export async function serveDockerIpamPlugin(
   }
 }
 
-const identifyFile = async (path: string): Promise<string | undefined> =>
-  (await lstat(path, { bigint: true }).catch(ignoreMissingFile))?.ino.toString()
-
-/** Shorter than the 15 s for which dockerd retries a call. */
-const checkIntervalMs = 5_000
-const retryMs = 30_000
 const connectionsMax = 64
 const requestMsMax = 10_000
 const bodyBytesMax = 65_536

@@ -13,6 +13,7 @@ import {
   type ContainerNotReadyReason,
   createWorkload,
   hostnameAddedByRuntime,
+  type Label,
   pickStarlingLabels,
   userDefinedAliases,
   type Workload,
@@ -20,7 +21,10 @@ import {
 import type { DockerLabels, InspectedContainer } from './docker-client.ts'
 
 /** The facts about a container that are derived from its Docker labels. */
-export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
+export type WorkloadLabels = Pick<
+  Workload,
+  'project' | 'service' | 'labels' | 'imageLabels' | 'sharedLabels' | 'unsharedLabelKeys'
+>
 
 export const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
 
@@ -59,6 +63,25 @@ export function workloadLabelsOf(
 }
 
 /**
+ * Adds those of the labels in `selected` that the operator has set. Without the image, only an earlier result in `known`
+ * can vouch for one.
+ */
+export function withSharedLabels(
+  known: WorkloadLabels,
+  selected: readonly Label[],
+  image: DockerLabels | undefined,
+): WorkloadLabels {
+  const earlier = new Map(known.sharedLabels)
+  const isOwn = ([key, value]: Label): boolean =>
+    image ? image.get(key) !== value : earlier.get(key) === value
+  return createWorkload({
+    ...known,
+    sharedLabels: selected.filter(isOwn),
+    unsharedLabelKeys: selected.filter((label) => !isOwn(label)).map(([key]) => key),
+  })
+}
+
+/**
  * Guesses whether Compose created a container, by checking if its name or aliases follow Compose's conventions. Labels
  * alone prove nothing, because a container inherits them from its image.
  */
@@ -86,7 +109,7 @@ export function notReadyReasonOf(
 /** Builds the agent's description of a Docker container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
   { id, name }: Pick<InspectedContainer, 'id' | 'name'>,
-  { project, service, labels, imageLabels }: WorkloadLabels,
+  { project, service, labels, imageLabels, sharedLabels, unsharedLabelKeys }: WorkloadLabels,
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
   const chosen = userDefinedAliases(aliases, { id, name, project: project ?? '' })
@@ -98,6 +121,8 @@ export function dockerWorkload(
     service,
     labels,
     imageLabels,
+    sharedLabels,
+    unsharedLabelKeys,
     sideAddresses,
   })
   const declaration = declarationOf(workload)

@@ -31,6 +31,7 @@ function withDocker(names: string) {
       networkOwner: '',
       endpoints,
       resolvers: [],
+      ports: [],
       isRunning: true,
       isPaused: false,
       health: '',

@@ -46,6 +46,7 @@ async function workloadFrom(
   engine.queuedResponses.set('/images/i/json', answers.image)
   const clock = new FakeClock()
   const watch = new DockerEventWatcher({
+    bootId: 'boot',
     agentControl,
     clock,
     effects: new FeatureEffectDispatcher(assert.ifError),

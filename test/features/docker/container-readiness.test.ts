@@ -22,6 +22,9 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
   const fake = await startFakeDockerEngine()
   t.after(fake.stop)
   const agentControl = new FakeAgentControl(parsePrefixOrThrow('172.16.8.0/22'))
+  agentControl.featureViews = {
+    sharedLabels: { selects: ([key]) => key.startsWith('traefik.'), isUsedElsewhere: () => false },
+  }
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await agentControl.command({
     type: 'allocate',
@@ -44,6 +47,7 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
     const metadata = new ContainerMetadataSync({
       agentControl,
       clock,
+      bootId: 'boot',
       stateDir,
       engine: createDockerClient(fake.host),
       reportProblem: () => undefined,
@@ -142,4 +146,49 @@ test('a container keeps its labels through a reboot after its image has gone, un
   await later.pruneStoredLabels()
   await later.close()
   assert.deepEqual(await readdir(stateDir), [])
+})
+
+test('a container with shared labels has its ports and state, and stops being shared if its stop was missed', async (t) => {
+  const ExposedPorts = { '80': {}, '80/tcp': {}, '53/udp': {}, '8000-8010/tcp': {} }
+  const { descriptions, state, fake, operator } = await running(t, {
+    Labels: { 'traefik.x': '' },
+    ExposedPorts,
+  })
+  assert.deepEqual(operator.leases.get('172.16.8.2')?.workload?.ports, [
+    '80/tcp',
+    '53/udp',
+    '8000/tcp',
+  ])
+  await descriptions.handleStateChange('c', { isPaused: true })
+  assert.equal(state(), 'paused')
+  fake.queuedResponses.set('/containers/json', [[200, []]])
+  await descriptions.syncAllContainers()
+  assert.equal(state(), 'stopping')
+})
+
+test("an image's labels are not shared, also after the image has gone", async (t) => {
+  const Labels = {
+    'traefik.own': 'a',
+    'traefik.inherited': 'b',
+    'traefik.changed': 'c',
+    other: 'd',
+  }
+  const { start, fake, operator, stateDir } = await running(t, { Labels })
+  const shared = async () => {
+    const { workload: _, ...undescribed } = operator.leases.get('172.16.8.2') ?? assert.fail()
+    operator.leases.set('172.16.8.2', undescribed)
+    await start()
+    const { sharedLabels = [], unsharedLabelKeys } =
+      operator.leases.get('172.16.8.2')?.workload ?? {}
+    return [sharedLabels.map(([key]) => key), unsharedLabelKeys]
+  }
+  const expected = [['traefik.own', 'traefik.changed'], ['traefik.inherited']]
+  fake.queuedResponses.set('/images/i/json', [
+    [200, { Config: { Labels: { 'traefik.inherited': 'b', 'traefik.changed': '' } } }],
+  ])
+  assert.deepEqual(await shared(), expected)
+  fake.queuedResponses.delete('/images/i/json')
+  assert.deepEqual(await shared(), expected)
+  await rm(join(stateDir, 'docker-labels'))
+  assert.deepEqual(await shared(), [[], Object.keys(Labels).slice(0, 3)])
 })

@@ -61,6 +61,7 @@ async function observe({ labels = {}, listed, aliases, naming }: Start) {
     await never
   }
   const watcher = new DockerEventWatcher({
+    bootId: 'boot',
     agentControl,
     clock: new FakeClock(),
     effects: new FeatureEffectDispatcher(assert.ifError),

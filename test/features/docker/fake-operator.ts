@@ -23,6 +23,7 @@ export class FakeAgentControl implements AgentControl {
   subnets: readonly Prefix[]
   /** If set, the result of every command. */
   forcedResult: CommandResult | undefined
+  featureViews: Partial<AgentView> = {}
 
   constructor(...subnets: readonly Prefix[]) {
     this.subnets = subnets
@@ -32,6 +33,7 @@ export class FakeAgentControl implements AgentControl {
     const all = () => [...this.leases.values()]
     return {
       ...healthyView(),
+      ...this.featureViews,
       ipam: {
         subnets: this.subnets.map((prefix) => ({
           prefix,

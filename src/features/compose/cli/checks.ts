@@ -5,6 +5,7 @@ import { isatty } from 'node:tty'
 import { CommandError } from '../../../cli/session.ts'
 import { formatShortList } from '../../../core/text/format-list.ts'
 import { hasData } from '../core/plan/file-summary.ts'
+import { unseenLabelWarnings } from '../core/plan/label-readers.ts'
 import {
   dockerWarnings,
   findMissingCompanion,
@@ -93,7 +94,7 @@ function findSecondCopies(
 }
 
 export function printWarnings(found: Findings, selection: Selection): void {
-  const { invocation, plan, project, active, placements } = found
+  const { invocation, plan, project, active, placements, survey } = found
   const { command } = invocation
   const { named, selected } = selection
   const warned = findSecondCopies(found, selection).map(({ service }) => service)
@@ -104,8 +105,12 @@ export function printWarnings(found: Findings, selection: Selection): void {
   const here = [...new Set([...selection.here, ...selected])]
   const remote = placements.filter(({ own }) => !own).map(({ service }) => service)
   const nowhere = active.filter((name) => !here.includes(name) && !remote.includes(name))
+  const split = { here, elsewhere: [...new Set([...remote, ...nowhere])] }
   const warnings = [
-    ...warningsAbout(plan, { here, elsewhere: [...new Set([...remote, ...nowhere])] }),
+    ...warningsAbout(plan, split),
+    ...(createsServices(command)
+      ? unseenLabelWarnings(project, split, survey.labelReadersElsewhere)
+      : []),
     ...dockerWarnings(plan, { here: selected, isPrinted: command === 'config' }),
     ...deployWarnings(project, selected),
     ...encryptionWarnings(found),

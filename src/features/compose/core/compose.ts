@@ -33,6 +33,7 @@ import {
   composeListDefinition,
   formatMemberLines,
   isServiceLine,
+  labelReaders,
   namesOnAllNetworks,
 } from './list.ts'
 import {
@@ -188,6 +189,16 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   foreignNamesFor(project: string): string[] {
     const foreign = this.#dockerWorkloads().filter((each) => each.project !== project)
     return [...new Set(foreign.flatMap(namesInDocker))]
+  }
+
+  /** The programs for which containers of other hosts have labels. */
+  get labelReadersElsewhere(): string[] {
+    const { self } = this.#context.config
+    return labelReaders.filter(
+      (reader) =>
+        this.#directory.nodesWithLabelsFor(reader).some((node) => node !== self) ||
+        this.#base.featureViews.sharedLabels?.isUsedElsewhere(reader),
+    )
   }
 
   /** Says why declared networks would protect nothing, and what helps. */

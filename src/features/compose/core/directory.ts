@@ -7,7 +7,7 @@ import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
 import { splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { dataWord, fileWord, internalWord, nameWord, projectWord } from './list.ts'
+import { dataWord, fileWord, internalWord, labelledWord, nameWord, projectWord } from './list.ts'
 
 export interface Member {
   readonly project: string
@@ -102,6 +102,12 @@ export class Directory {
       if (first.endsWith(':*')) return { node, project: first.slice(0, -':*'.length) }
       return hasFile(node, project) ? [] : { node, project }
     })
+  }
+
+  /** Finds the running hosts whose services have labels for a program. */
+  nodesWithLabelsFor(reader: string): NodeId[] {
+    const nodes = Array.from(this.#linesWith(labelledWord(reader)), ({ node }) => node)
+    return nodes.filter((node) => !this.#isHostGone(node))
   }
 
   *#linesWith(word: string, turn = 0): Generator<{ node: NodeId; words: string[] }> {

@@ -14,17 +14,11 @@
 import { declarationOf, spanningNetworksOf } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
-import type { ContainerListDefinition } from '../../../core/lists/list-definition.ts'
+import { defineListWithoutText } from '../../../core/lists/list-definition.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 
-/** Agents that need a list inside the record do not read this one. */
-export const composeListDefinition: ContainerListDefinition = {
-  name: 'compose',
-  bytesMax: 0,
-  toLegacyString: () => ({ text: '', omittedCount: 0 }),
-  fromLegacyString: () => [],
-}
+export const composeListDefinition = defineListWithoutText('compose')
 
 const encode = (text: string): string => encodeURIComponent(text.toWellFormed())
 
@@ -37,6 +31,17 @@ export const projectWord = (project: string): string => `${encode(project)}:`
 export const fileWord = (project: string): string => `${projectWord(project)}*`
 
 export const dataWord = 'data'
+
+/** The programs that the manual promises to show the labels of all hosts. Their labels begin with their names. */
+export const labelReaders = ['traefik', 'prometheus'] as const
+
+export const labelReadersFor = (labels: object | null | undefined): string[] =>
+  labelReaders.filter((name) =>
+    Object.keys(labels ?? {}).some((key) => key.toLowerCase().startsWith(name)),
+  )
+
+/** Marks a service whose running containers have labels for that program. */
+export const labelledWord = (reader: string): string => `#${reader}`
 
 export const digestOf = (text: string): string => (fnv1a(text) >>> 0).toString(36)
 

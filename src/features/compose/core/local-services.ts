@@ -2,7 +2,7 @@
 
 import { isConfined, type NetworkDeclaration } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerKind } from '../../offers.ts'
-import { dataWord, digestOf, fileWord, internalWord, serviceWord } from './list.ts'
+import { dataWord, digestOf, fileWord, internalWord, labelledWord, serviceWord } from './list.ts'
 
 /** From the least ready to the most. A service has the state of its least ready container. */
 const containerStates = [
@@ -27,6 +27,8 @@ export interface ComposeContainer {
   readonly state: ContainerState
   /** True if it writes to a volume or a folder. */
   readonly hasData: boolean
+  /** The programs for which it has labels. */
+  readonly labelReaders?: readonly string[]
 }
 
 export interface AssignedProject {
@@ -115,7 +117,12 @@ export function formatServiceLines(
     ),
     ...Array.from(new Set(ours), (word) => [word, describe(word)] as const),
   ])
-  return [...Array.from(states, (words) => words.join(' ')), ...projects.flatMap(formatFileLine)]
+  const formatLine = ([word, state]: readonly [string, string]): string => {
+    const running = (byService.get(word) ?? []).filter(isRunning)
+    const readers = new Set(running.flatMap(({ labelReaders = [] }) => labelReaders))
+    return [word, state, ...Array.from(readers, labelledWord)].join(' ')
+  }
+  return [...Array.from(states, formatLine), ...projects.flatMap(formatFileLine)]
 }
 
 function formatFileLine({ name, file }: AssignedProject): string[] {

@@ -26,6 +26,7 @@ export interface ComposeProjectResponse {
   readonly foreignNames: readonly string[]
   readonly unfinished: readonly string[]
   readonly formerMacs: readonly FormerMacInfo[]
+  readonly labelReadersElsewhere: readonly string[]
 }
 
 export interface FormerMacInfo {

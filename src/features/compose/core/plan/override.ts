@@ -3,6 +3,7 @@
 import { isInternalOnly, networksLabelKey } from '../../../../core/addresses/declared-networks.ts'
 import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
 import { isDeepEqual } from '../../../../core/step/equal.ts'
+import { traefikNetworkLabel, traefikNetworkOf } from './label-readers.ts'
 import {
   hostBindingOption,
   isPrimaryNetworkLocal,
@@ -56,7 +57,9 @@ export function isSameProject({ read, merged }: Record<'read' | 'merged', Projec
   const overridden = 'depends_on links networks dns dns_opt ports external_links'.split(' ')
   const restOf = ({ labels, ...service }: Service = {}) => [
     Object.entries(service).filter(([key]) => !overridden.includes(key)),
-    Object.entries(labels ?? {}).filter(([key]) => key !== networksLabelKey),
+    Object.entries(labels ?? {}).filter(
+      ([key]) => key !== networksLabelKey && key !== traefikNetworkLabel,
+    ),
   ]
   return (
     read.name === merged.name &&
@@ -82,7 +85,10 @@ export const toYaml = (value: unknown): string =>
 
 function memberLines(plan: Plan, member: PlannedMember, { links }: OverrideScope): string[] {
   return [
-    merge('labels', { [networksLabelKey]: JSON.stringify(member.declaration) }),
+    merge('labels', {
+      [networksLabelKey]: JSON.stringify(member.declaration),
+      [traefikNetworkLabel]: traefikNetworkOf(plan, member),
+    }),
     ...networkLines(plan, member),
     replace('dns', resolversOf(plan, member)),
     ...resolverOptionLines(plan, member),

@@ -15,6 +15,7 @@ export const servicesMax = 500
 
 export interface Service {
   readonly image?: string
+  readonly command?: readonly string[] | null
   readonly profiles?: readonly string[]
   /** Set for a service that has no container. */
   readonly provider?: object

@@ -1,0 +1,81 @@
+/** Keeps a file's labels working for Traefik and Prometheus, which read them from Docker's socket. */
+
+import { sharedLabelsDirectory } from '../../../offers.ts'
+import { labelReaders, labelReadersFor } from '../list.ts'
+import type { Split } from './limits.ts'
+import { isOn, type Plan, type PlannedMember } from './networks.ts'
+import type { Project, Service } from './project.ts'
+
+export const traefikNetworkLabel = 'traefik.docker.network'
+
+/**
+ * Names the network on which Traefik must call a member that has several. Traefik would otherwise pick one at random,
+ * and it may not be on starling's. Returns undefined to leave the choice to the file, or to Traefik's own settings.
+ */
+export function traefikNetworkOf(
+  { project, host }: Plan,
+  { service, attachments }: PlannedMember,
+): string | undefined {
+  const networks = attachments.map(([network]) => network)
+  const remaining = networks.filter(({ fate }) => fate !== 'replaced')
+  if (remaining.length === 0 || !labelReadersFor(service.labels).includes('traefik'))
+    return undefined
+  const [key, written] =
+    Object.entries(service.labels ?? {}).find(
+      ([each]) => each.toLowerCase() === traefikNetworkLabel,
+    ) ?? []
+  if (key && key !== traefikNetworkLabel) return undefined
+  if (written === host.network || remaining.some(({ name }) => name === written)) return undefined
+  if (networks.some(({ name }) => name === written)) return host.network
+  const proxies = servicesRunning(project, 'traefik').map(([, each]) => each)
+  const common = networks.filter((network) => proxies.some((proxy) => isOn(proxy, network.key)))
+  // A Traefik of another project can be on any network that Docker has, and on an external one.
+  const joinable = networks.filter(
+    ({ key, fate }) => fate !== 'replaced' || project.networks.get(key)?.external,
+  )
+  const [only, ...others] = new Set(
+    (common.length > 0 ? common : joinable).map(({ name, fate }) =>
+      fate === 'replaced' ? host.network : name,
+    ),
+  )
+  return others.length === 0 ? only : undefined
+}
+
+/** `labelledElsewhere` are the programs for which running containers of other hosts have labels. */
+export function unseenLabelWarnings(
+  project: Project,
+  { here, elsewhere }: Split,
+  labelledElsewhere: readonly string[],
+): string[] {
+  const hasSocketProxy = [...project.services].some(
+    ([name, each]) => `${name} ${each.image}`.includes('socket') && mountsDockersSocket(each),
+  )
+  const missesLabels = (reader: string, [name, service]: [string, Service]): boolean => {
+    const haveLabels = (names: readonly string[]) =>
+      names.some(
+        (each) =>
+          each !== name && labelReadersFor(project.services.get(each)?.labels).includes(reader),
+      )
+    if (service.volumes?.some(({ source }) => source?.includes(sharedLabelsDirectory))) return false
+    if (!mountsDockersSocket(service) && !(hasSocketProxy && reader === 'traefik')) return false
+    return here.includes(name)
+      ? labelledElsewhere.includes(reader) || haveLabels(elsewhere)
+      : elsewhere.includes(name) && haveLabels(here)
+  }
+  return labelReaders.flatMap((reader) => {
+    const [name] = servicesRunning(project, reader).find((each) => missesLabels(reader, each)) ?? []
+    return name
+      ? `${name} sees only the labels of its own host: run starling set shareLabels=${reader} on each host, and mount /run/starling/${sharedLabelsDirectory}:/var/run:ro in place of Docker's socket`
+      : []
+  })
+}
+
+const servicesRunning = ({ services }: Project, program: string): [string, Service][] =>
+  [...services].filter(([name, { image = '', command }]) =>
+    [name, image, command?.[0] ?? ''].some(
+      (text) => text.replace(/@.*/, '').replace(/.*\//, '').replace(/:.*/, '') === program,
+    ),
+  )
+
+const mountsDockersSocket = ({ volumes = [] }: Service): boolean =>
+  volumes.some(({ source = '' }) => /^(\/var)?\/run\/docker\.sock$/.test(source))

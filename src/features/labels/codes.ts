@@ -1,0 +1,84 @@
+/** The problem codes and messages of shared labels. */
+
+import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
+import { formatShortList } from '../../core/text/format-list.ts'
+
+declare module '../../core/vocabulary/note.ts' {
+  interface FeatureLogEventDefinitions {
+    labels: typeof labelMessages
+  }
+}
+
+const listCommand = '`docker -H unix:///run/starling/shared/labels/docker.sock ps`'
+
+export const labelMessages = {
+  'labels-left-out': defineProblem<{
+    containers: readonly string[]
+    why: 'too-long' | 'no-room'
+  }>({
+    meaning:
+      "A container's shared labels exceed 8 KiB, or its host's list is full. The container is not listed, because a part of its labels could open a site that the rest protects.",
+    examples: [
+      { containers: ['shop-web-1'], why: 'too-long' },
+      { containers: ['shop-web-1'], why: 'no-room' },
+    ],
+    describe: ({ containers, why }) =>
+      warningMessage(
+        `no proxy sees ${formatShortList(containers)}, because ${why === 'too-long' ? 'the shared labels exceed 8 KiB' : "this host's list of shared labels is full"}`,
+        "move long definitions from the labels into the proxy's own configuration",
+      ),
+    check: listCommand,
+  }),
+  'labels-from-image': defineProblem<{ containers: readonly string[]; labels: readonly string[] }>({
+    meaning:
+      'Only the operator grants access, and the agent cannot tell who set a label: the image has the same value, or Docker no longer has the image. Such a label is not shared.',
+    examples: [{ containers: ['shop-web-1'], labels: ['traefik.enable'] }],
+    describe: ({ containers, labels }) =>
+      warningMessage(
+        `no proxy sees ${formatShortList(labels)} on ${formatShortList(containers)}, because it may come from the image`,
+        'move the label from the image to the container; if Docker no longer has the image, create the container again',
+      ),
+    check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",
+  }),
+  'labels-reader-refused': defineProblem<{ containers: readonly string[]; reader: string }>({
+    meaning:
+      'A proxy or Prometheus reads the labels of a container whose isolation shuts it out, so its requests time out. The hosts of both report this.',
+    examples: [{ containers: ['shop-web-1'], reader: 'edge-traefik-1' }],
+    describe: ({ containers, reader }) =>
+      warningMessage(
+        `${reader} reads the labels of ${formatShortList(containers)}, but isolation shuts it out`,
+        `give them a common network under starling compose, or add the label starling.allow=${reader} to ${formatShortList(containers)}`,
+      ),
+    check: '`starling explain PROXY CONTAINER`',
+  }),
+  'labels-reader-wrong': defineProblem<{ container: string; mistake: 'network' | 'mount' }>({
+    meaning:
+      "A container that reads the shared labels is not on starling's network, or mounts the socket in place of its directory.",
+    examples: [
+      { container: 'edge-traefik-1', mistake: 'network' },
+      { container: 'edge-traefik-1', mistake: 'mount' },
+    ],
+    describe: ({ container, mistake }) =>
+      mistake === 'network'
+        ? warningMessage(
+            `${container} reads the shared labels, but cannot reach their containers`,
+            "put it on starling's network, or start it with starling compose",
+          )
+        : warningMessage(
+            `${container} mounts the socket of the shared labels, and loses it when the agent restarts`,
+            'mount its directory, as in /run/starling/shared/labels:/var/run:ro',
+          ),
+    check: '`docker inspect CONTAINER`',
+    fix: 'Set it up as [the guide](../guides/proxies.md#by-labels) says.',
+  }),
+  'labels-socket-failed': defineProblem<ReportedProblemFields>({
+    meaning: 'The agent cannot create the socket that lists the shared labels.',
+    examples: [{ subject: '/run/starling/shared/labels/docker.sock', reason: 'EROFS' }],
+    describe: ({ subject, reason }) =>
+      warningMessage(
+        `no proxy can read the shared labels at ${subject}: ${reason}`,
+        'make its directory writable; the agent tries again every 30 s',
+      ),
+    check: '`ls -lR /run/starling/shared`',
+  }),
+}

@@ -1,0 +1,113 @@
+/** Reads the lists of all nodes, and keeps only what each node may say. */
+
+import type { Label } from '../../../core/addresses/workload.ts'
+import type { Base } from '../../../core/agent/feature-state-machine.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
+import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
+import type { NodeId } from '../../../core/records/record.ts'
+import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
+import {
+  parseContainerLine,
+  parseReaderLine,
+  parseRefusalLine,
+  type Reader,
+  type Refusal,
+  type SharedContainer,
+} from './list.ts'
+
+export interface ListedContainer extends SharedContainer {
+  readonly node: NodeId
+}
+
+interface NodeList {
+  list: PagedList
+  /** The containers by their lines, as of `parsed`. A host without a proxy seldom needs them. */
+  byLine: ReadonlyMap<string, ListedContainer | undefined>
+  parsed?: PagedList
+}
+
+export class Directory {
+  readonly #base: Base
+  readonly #selects: (label: Label) => boolean
+  readonly #byNode = new Map<NodeId, NodeList>()
+  #containers: readonly ListedContainer[] | undefined
+
+  constructor(base: Base, selects: (label: Label) => boolean) {
+    this.#base = base
+    this.#selects = selects
+  }
+
+  /** The containers that this host routes to. An unchanged container remains the same object. */
+  get containers(): readonly ListedContainer[] {
+    this.#containers ??= fastFlatMap(this.#listsOfLiveHosts(), ([node, known]) =>
+      this.#parse(node, known).filter(({ addresses }) =>
+        addresses.every((address) => this.ownerOf(address) === node),
+      ),
+    )
+    return this.#containers
+  }
+
+  get readers(): Reader[] {
+    return this.#listsOfLiveHosts().flatMap(([node, { list }]) =>
+      readersIn(list).filter(({ address }) => this.ownerOf(address) === node),
+    )
+  }
+
+  get refusals(): Refusal[] {
+    return this.#listsOfLiveHosts().flatMap(([, { list }]) => refusalsIn(list))
+  }
+
+  has(node: NodeId): boolean {
+    return this.#byNode.has(node)
+  }
+
+  update(node: NodeId, list: PagedList): void {
+    if (list.size === 0) this.#byNode.delete(node)
+    else this.#byNode.set(node, { byLine: new Map(), ...this.#byNode.get(node), list })
+    this.invalidate()
+  }
+
+  /** Called when a host may have died, or an address may have moved. */
+  invalidate(): void {
+    this.#containers = undefined
+  }
+
+  ownerOf(address: Address): NodeId | undefined {
+    const { cluster } = this.#base
+    const subnet = cluster.subnetOf(address)
+    return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, this.#isHostGone)
+  }
+
+  #listsOfLiveHosts(): [NodeId, NodeList][] {
+    return [...this.#byNode].filter(([node]) => !this.#isHostGone(node))
+  }
+
+  #parse(node: NodeId, known: NodeList): ListedContainer[] {
+    const { list, byLine } = known
+    if (known.parsed !== list)
+      known.byLine = new Map(
+        allLinesOfList(list).map((line) => [line, byLine.get(line) ?? this.#read(node, line)]),
+      )
+    known.parsed = list
+    return [...known.byLine.values()].filter((each) => each !== undefined)
+  }
+
+  /** This host's readers see only the prefixes that this host's operator has listed. */
+  #read(node: NodeId, line: string): ListedContainer | undefined {
+    const container = parseContainerLine(line)
+    const labels = container?.labels.filter(this.#selects) ?? []
+    return container && labels.length > 0 ? { ...container, labels, node } : undefined
+  }
+
+  /** A stopped agent does not count, because its containers keep running. */
+  readonly #isHostGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.stateOf(node))
+}
+
+const readersIn = memoized((list: PagedList) =>
+  allLinesOfList(list).flatMap((line) => parseReaderLine(line) ?? []),
+)
+
+const refusalsIn = memoized((list: PagedList) =>
+  allLinesOfList(list).flatMap((line) => parseRefusalLine(line) ?? []),
+)

@@ -1,0 +1,61 @@
+/** Decides which of this host's containers are shared, and says why others are not. */
+
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
+import type { Label } from '../../../core/addresses/workload.ts'
+import { utf8LengthUpperBound } from '../../../core/lists/pages.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
+import { formatContainerLine, labelBytesMax, type SharedContainer } from './list.ts'
+
+export interface LocalContainer extends SharedContainer {
+  /** Undefined if the labels are too long. */
+  readonly line: string | undefined
+}
+
+export interface SharingRules {
+  readonly bootId: string
+  /** The leases may be from a run with other prefixes. */
+  selects(label: Label): boolean
+}
+
+/** A container whose health check has not passed is shared, as in Docker: Traefik skips it, and Prometheus does not. */
+const sharedStates = [undefined, 'starting', 'unhealthy']
+
+export function describeLocalContainer(
+  leases: ContainerLeases,
+  { bootId, selects }: SharingRules,
+): LocalContainer | undefined {
+  const [{ workload = {} }] = leases
+  const { name = '', project, service, sharedLabels = [], ports = [], health, state } = workload
+  const labels = sharedLabels.filter(selects)
+  // Docker's leases outlast a power cut. With isolation, a reused address is blocked for a while.
+  const isServing =
+    sharedStates.includes(state) &&
+    workload.bootId === bootId &&
+    leases.every((each) => !each.former)
+  if (labels.length === 0 || !isServing) return undefined
+  const addresses = leases.map(({ address }) => address)
+  const container = { addresses, name, project, service, labels, ports, health }
+  const fits = utf8LengthUpperBound(JSON.stringify(labels)) <= labelBytesMax
+  return { ...container, line: fits ? formatContainerLine(container) : undefined }
+}
+
+/** `published` are the lines for which the list had room. */
+export function findLeftOut(
+  containers: readonly LocalContainer[],
+  published: ReadonlySet<string | undefined>,
+): Problem[] {
+  const missing = containers.filter(({ line }) => !published.has(line))
+  return Array.from(
+    Map.groupBy(missing, ({ line }) => (line ? 'no-room' : 'too-long')),
+    ([why, all]) => ({ code: 'labels-left-out', containers: all.map(({ name }) => name), why }),
+  )
+}
+
+export function findImageLabels(containers: readonly ContainerLeases[]): Problem[] {
+  const found = containers.flatMap(([{ workload }]) =>
+    workload?.unsharedLabelKeys ? workload : [],
+  )
+  if (found.length === 0) return []
+  const labels = [...new Set(found.flatMap(({ unsharedLabelKeys = [] }) => unsharedLabelKeys))]
+  return [{ code: 'labels-from-image', containers: found.map(({ name = '' }) => name), labels }]
+}

@@ -1,0 +1,224 @@
+/** Publishes the selected labels of this host's containers, and follows those of all hosts. */
+
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
+import type { Label } from '../../../core/addresses/workload.ts'
+import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
+import { publishesContainerList } from '../../../core/lists/list-definition.ts'
+import { allLinesOfList } from '../../../core/lists/pages.ts'
+import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
+import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
+import type { AgentContext } from '../../../core/step/agent-context.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
+import type { SharedLabelsView } from '../../offers.ts'
+import { Directory, type ListedContainer } from './directory.ts'
+import { formatReaderLine, formatRefusalLine, isUnderPrefix, labelListDefinition } from './list.ts'
+import {
+  describeLocalContainer,
+  findImageLabels,
+  findLeftOut,
+  type LocalContainer,
+} from './local-containers.ts'
+import {
+  describeReader,
+  describeRefusals,
+  findMistakes,
+  findRefusals,
+  type LocalReader,
+} from './readers.ts'
+
+declare module '../../../core/vocabulary/event.ts' {
+  interface FeatureEvents {
+    /** The first of these events also means that Docker has described its running containers. */
+    labels: { readonly type: 'label-readers-read'; readonly readers: readonly LocalReader[] }
+  }
+}
+
+declare module '../../../core/vocabulary/effect.ts' {
+  interface FeatureEffects {
+    /** The list of containers, or whether it is complete, may have changed. */
+    labels: { readonly type: 'shared-labels-changed' }
+  }
+}
+
+declare module '../../../core/vocabulary/view.ts' {
+  interface AgentView {
+    readonly labels?: LabelsView
+  }
+}
+
+export type LabelsView = Pick<
+  SharedLabels,
+  'prefixes' | 'containers' | 'isComplete' | 'nodesNotSharing'
+>
+
+/** A host that never sends its list, or a Docker that never answers, must not keep all other containers from a proxy. */
+const missingListWaitMs = 30_000
+/** A verdict on a reader rests on several lists and on the rules of isolation, which do not arrive together. */
+const readerCheckDelayMs = 2_000
+
+export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
+  readonly view: FeatureStateMachine['view'] = { labels: this, sharedLabels: this }
+  readonly prefixes: readonly string[]
+  readonly #context: AgentContext
+  readonly #base: Base
+  readonly #list: PublishedContainerList
+  readonly #directory: Directory
+  readonly #readerTimer: Timer
+  readonly #giveUpTimer: Timer
+  readonly #describe: (leases: ContainerLeases) => LocalContainer | undefined
+  #leases: readonly ContainerLeases[] | undefined
+  #local: readonly LocalContainer[] = []
+  /** Undefined until Docker has answered. */
+  #readers: readonly LocalReader[] | undefined
+  #linesAboutReaders: readonly string[] = []
+  #isComplete = false
+
+  constructor(context: AgentContext, base: Base, prefixes: readonly string[]) {
+    const rules = { bootId: context.config.bootId, selects: this.selects }
+    this.prefixes = prefixes
+    this.#context = context
+    this.#base = base
+    this.#describe = memoized((leases) => describeLocalContainer(leases, rules))
+    this.#directory = new Directory(base, this.selects)
+    this.#readerTimer = context.createTimer('label-readers', () => this.#checkReaders())
+    this.#giveUpTimer = context.createTimer('label-lists', () => {
+      this.#isComplete = true
+      this.#announceChange()
+    })
+    this.#list = base.lists.openOwnList(labelListDefinition)
+    // Other nodes tell by the list that this one shares labels.
+    this.#list.isPublishedWhenEmpty = true
+    this.#directory.update(context.config.self, this.#list.current)
+    base.lists.subscribe(labelListDefinition, ({ node, after }) => {
+      this.#directory.update(node, after)
+      this.#announceChange()
+    })
+  }
+
+  readonly selects = (label: Label): boolean =>
+    this.prefixes.some((prefix) => isUnderPrefix(label, prefix))
+
+  get containers(): readonly ListedContainer[] {
+    return this.#directory.containers
+  }
+
+  /** False from the agent's start until it knows the containers of all hosts. A proxy drops what a list lacks. */
+  get isComplete(): boolean {
+    return this.#isComplete
+  }
+
+  get nodesNotSharing(): string[] {
+    const { self } = this.#context.config
+    return this.#base.cluster.records
+      .records()
+      .filter((each) => each.origin !== self && !publishesContainerList(each, labelListDefinition))
+      .map(({ name }) => name)
+      .sort()
+  }
+
+  isUsedElsewhere(prefix: string): boolean {
+    return this.containers.some(
+      ({ node, labels }) =>
+        node !== this.#context.config.self && labels.some((label) => isUnderPrefix(label, prefix)),
+    )
+  }
+
+  handle(event: FeatureEvent): void {
+    if (event.type !== 'label-readers-read') return
+    this.#readers = event.readers
+    this.#announceChange()
+  }
+
+  handleRecordChange(): void {
+    this.handleTopologyChange()
+  }
+
+  handleTopologyChange(): void {
+    this.#directory.invalidate()
+    this.#announceChange()
+  }
+
+  handleConditionsChange(): void {
+    this.handleTopologyChange()
+  }
+
+  flush(): void {
+    const { containers, isUnreadable } = this.#base.ipam
+    // Without its leases, the agent knows no better than the list of its last run.
+    if (containers !== this.#leases && !isUnreadable) {
+      this.#leases = containers
+      this.#local = containers.flatMap((leases) => this.#describe(leases) ?? [])
+      this.#publish()
+      this.#readerTimer.dueIn(readerCheckDelayMs)
+    }
+    if (!this.#isComplete) this.#checkCompleteness()
+  }
+
+  #publish(): void {
+    const { added, removed } = this.#list.set([
+      ...this.#local.flatMap(({ line }) => line ?? []),
+      ...this.#linesAboutReaders,
+    ])
+    // Until other hosts hear of a stop, their proxies send requests to the container.
+    this.#list.publish(removed.length > 0 ? 'urgent' : 'normal')
+    this.#context.reportProblems(
+      'labels',
+      ...findLeftOut(this.#local, new Set(allLinesOfList(this.#list.current))),
+      ...findImageLabels(this.#leases ?? []),
+    )
+    if (added.length + removed.length === 0) return
+    this.#directory.update(this.#context.config.self, this.#list.current)
+    this.#announceChange()
+  }
+
+  #announceChange(): void {
+    this.#readerTimer.dueIn(readerCheckDelayMs)
+    if (this.#isComplete) this.#context.emitToFeatures({ type: 'shared-labels-changed' })
+    else this.#context.wake('leases')
+  }
+
+  #checkCompleteness(): void {
+    const { lists, cluster, liveness, ipam } = this.#base
+    if (!lists.isInSync) return
+    const awaitsDocker =
+      !this.#readers && ipam.containers.some(([{ attachment }]) => attachment.door === 'docker')
+    const awaitsList = cluster.records
+      .records()
+      .some(
+        (record) =>
+          publishesContainerList(record, labelListDefinition) &&
+          !isHostGone(liveness.stateOf(record.origin)) &&
+          !this.#directory.has(record.origin) &&
+          !lists.hasDeliveredList(record, labelListDefinition),
+      )
+    if (awaitsDocker || awaitsList) return this.#giveUpTimer.dueIn(missingListWaitMs)
+    this.#giveUpTimer.dueAt(Number.POSITIVE_INFINITY)
+    this.#isComplete = true
+    this.#announceChange()
+  }
+
+  #checkReaders(): void {
+    const base = this.#base
+    const { self } = this.#context.config
+    const directory = this.#directory
+    const local = this.#readers ?? []
+    // Only a host that isolates can refuse a reader, and all hosts must agree on isolation.
+    const isolates = base.featureViews.isolate !== undefined && this.#isComplete
+    const own = isolates ? local.flatMap((each) => describeReader(each, this.prefixes, base)) : []
+    const byPrefix = Map.groupBy(isolates ? directory.readers : [], ({ prefix }) => prefix)
+    const refusals = this.#local.flatMap((each) => findRefusals(each, byPrefix, base))
+    const lines = [...own.map(formatReaderLine), ...refusals.map(formatRefusalLine)]
+    this.#linesAboutReaders = [...new Set(lines)]
+    if (this.#leases) this.#publish()
+    const ofOwnReaders = (own.length > 0 ? directory.refusals : []).filter(
+      ({ reader }) => directory.ownerOf(reader.address) === self,
+    )
+    this.#context.reportProblems(
+      'labels/readers',
+      ...findMistakes(local, base),
+      ...describeRefusals([...refusals, ...ofOwnReaders]),
+    )
+  }
+}
