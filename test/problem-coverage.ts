@@ -35,6 +35,7 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['label-on-shared-network', 'projects of real runtimes'],
   ['labels-from-image', 'Traefik'],
   ['labels-left-out', 'Traefik'],
+  ['labels-off-network', 'Traefik'],
   ['labels-reader-refused', 'Traefik'],
   ['labels-reader-wrong', 'Traefik'],
   ['labels-socket-failed', 'Traefik'],

@@ -70,6 +70,7 @@ export const isReadinessTracked = (workload: Workload): boolean =>
 export const sharedLabelsDirectory = 'shared/labels'
 
 export interface SharedLabelsView {
+  readonly prefixes: readonly string[]
   /** True if the setting `shareLabels` selects the label. */
   selects(label: Label): boolean
   /** True if a container of another host shares a label under the prefix. */

@@ -53,7 +53,13 @@ before(async () => {
     names: fakeContainerNamesView,
     services: fakeServicesView,
     fastPath: { obstacle: undefined },
-    labels: { prefixes: ['traefik'], containers: [], isComplete: true, nodesNotSharing: ['h9'] },
+    labels: {
+      prefixes: ['traefik'],
+      selects: () => true,
+      containers: [],
+      isComplete: true,
+      nodesNotSharing: ['h9'],
+    },
     own,
   }
   agent = await startFakeAgent(viewWithAllFields)

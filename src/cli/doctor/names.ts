@@ -93,12 +93,13 @@ function namesOfEvent({ code, fields }: api.EventInfo): string[] {
       ? textsAt('reason').flatMap((all) => all.split(' '))
       : []),
     ...(code === 'docker-network-missing' ? textsAt('subject') : []),
+    ...(code.startsWith('labels-') ? textsAt('container', 'containers', 'reader', 'labels') : []),
   ]
   return [
     ...names,
     ...lists,
     ...places.filter((place) => !parseAddress(place)),
     ...leases,
-    ...dockerNames,
+    ...dockerNames.filter((name) => !parseAddress(name)),
   ]
 }

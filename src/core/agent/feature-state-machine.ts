@@ -59,7 +59,7 @@ export interface Base {
     'openOwnList' | 'subscribe' | 'hasDeliveredList' | 'isInSync' | 'stopAnnouncementDelayMsMax'
   >
   readonly own: ReadonlyPick<OwnRecord, 'uplink' | 'underlay' | 'extraPrefixes' | 'stateToStore'>
-  readonly peers: ReadonlyPick<ConnectedPeers, 'has' | 'size'>
+  readonly peers: ReadonlyPick<ConnectedPeers, 'has' | 'size' | 'hasCaughtUp'>
   readonly tablesAtStart: StoredState['tables']
   readonly paths: { get(node: NodeId, family: Family): Readonly<PathToPeer> | undefined }
   readonly staged: ReadonlyPick<SettingsRollout, 'add' | 'isWaiting'>
@@ -87,7 +87,7 @@ export interface FeatureStateMachine {
    * Called when the conditions that a feature may be waiting for change:
    * - The kernel has been read for the first time, or the host's addresses have changed.
    * - `starling purge` has begun or ended.
-   * - The other nodes' container lists have arrived after startup.
+   * - The other nodes' records or container lists have arrived after startup.
    * - A node has stopped responding, or responds again.
    */
   handleConditionsChange?(): void

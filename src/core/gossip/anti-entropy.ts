@@ -110,15 +110,16 @@ export class AntiEntropy {
   }
 
   handleConnect(peer: NodeId): void {
-    const { records, admission } = this.#deps
+    const { records, admission, peers } = this.#deps
     const hasLowerId = this.#context.config.self < peer
     this.#sendClock(peer)
     this.#compareBackoffMs = mismatchGraceMs
     this.#mismatchTimer.dueIn(mismatchGraceMs)
     if (hasLowerId) admission.sendTrustDigest(peer)
     // Start comparing record digests with the peer. Only one side needs to start, so the node with the lower id does.
-    // A joining node starts regardless of its id, because it needs the reply to finish its initial sync.
-    if (hasLowerId || !this.#context.isInSync) this.#context.send(peer, buildDigestMessage(records))
+    // A joining or restarted node starts regardless of its id, because only the reply tells it that it has caught up.
+    const mayBeBehind = !this.#context.isInSync || (!peers.hasCaughtUp && records.record(peer))
+    if (hasLowerId || mayBeBehind) this.#context.send(peer, buildDigestMessage(records))
   }
 
   handleDisconnect(peer: NodeId): void {

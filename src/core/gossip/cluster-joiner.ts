@@ -165,6 +165,10 @@ export class ClusterJoiner {
   }
 
   completeInitialSync(by: InitialSyncEndReason): void {
+    if (by === 'peer' && !this.#deps.peers.hasCaughtUp) {
+      this.#deps.peers.hasCaughtUp = true
+      this.#context.wake('features')
+    }
     if (this.#context.isInSync) return
     const { config, now, startedAt } = this.#context
     const { joinTimeoutMs } = config.timing

@@ -31,6 +31,8 @@ interface Peer {
 }
 
 export class ConnectedPeers {
+  /** True once this node has got all records of a peer. Without seeds, it is in sync before that. */
+  hasCaughtUp = false
   readonly #peers = new Map<NodeId, Peer>()
   /** When the last connection to each member ended, and its remote address. */
   readonly #lastDisconnects = new Map<NodeId, { readonly at: Millis; readonly address: string }>()

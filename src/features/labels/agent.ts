@@ -8,7 +8,7 @@ import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { sharedLabelsDirectory } from '../offers.ts'
 import { DockerApi } from './docker-api.ts'
-import { ReaderTracker } from './reader-tracker.ts'
+import { LabelUserTracker } from './label-user-tracker.ts'
 import { listenInDirectory, socketName } from './socket.ts'
 
 const connectionsMax = 256
@@ -20,9 +20,11 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   invariant(labels !== undefined, 'the part of a feature runs with its agent')
   const directory = join(dirname(config.socket), sharedLabelsDirectory)
   const path = join(directory, socketName)
-  const tracker = new ReaderTracker(directory, (readers) =>
-    deliver({ type: 'label-readers-read', readers }),
-  )
+  const tracker = new LabelUserTracker({
+    directory,
+    selects: labels.selects,
+    onChange: (containers) => deliver({ type: 'label-users-read', containers }),
+  })
   offers.dockerObservers = [...(offers.dockerObservers ?? []), tracker]
   const api = new DockerApi(labels, clock)
   const unsubscribe = context.effects.subscribe({

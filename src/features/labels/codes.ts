@@ -11,32 +11,55 @@ declare module '../../core/vocabulary/note.ts' {
 
 const listCommand = '`docker -H unix:///run/starling/shared/labels/docker.sock ps`'
 
+const shortenLabels = "move long definitions from the labels into the proxy's own configuration"
+const leftOutTexts = {
+  'too-long': ['the shared labels exceed 8 KiB', shortenLabels],
+  'no-room': ["this host's list of shared labels is full", shortenLabels],
+  'no-docker': [
+    "the agent cannot read Docker's API",
+    'check that dockerd runs, and the setting dockerSocket',
+  ],
+} as const
+
 export const labelMessages = {
   'labels-left-out': defineProblem<{
     containers: readonly string[]
-    why: 'too-long' | 'no-room'
+    why: keyof typeof leftOutTexts
   }>({
     meaning:
-      "A container's shared labels exceed 8 KiB, or its host's list is full. The container is not listed, because a part of its labels could open a site that the rest protects.",
+      "A container's shared labels exceed 8 KiB, its host's list is full, or Docker does not tell its labels. The container is left out whole, because a part of its labels could open a site that the rest protects.",
     examples: [
       { containers: ['shop-web-1'], why: 'too-long' },
       { containers: ['shop-web-1'], why: 'no-room' },
+      { containers: ['172.16.8.2'], why: 'no-docker' },
     ],
     describe: ({ containers, why }) =>
       warningMessage(
-        `no proxy sees ${formatShortList(containers)}, because ${why === 'too-long' ? 'the shared labels exceed 8 KiB' : "this host's list of shared labels is full"}`,
-        "move long definitions from the labels into the proxy's own configuration",
+        `no proxy sees the labels of ${formatShortList(containers)}, because ${leftOutTexts[why][0]}`,
+        leftOutTexts[why][1],
       ),
     check: listCommand,
+    fix: 'Shorten the labels, or give the agent access to Docker.',
+  }),
+  'labels-off-network': defineProblem<{ containers: readonly string[] }>({
+    meaning:
+      "A container has labels that `shareLabels` selects, but no address on starling's network. This is a note, and does not make `status` fail.",
+    examples: [{ containers: ['shop-web-1'] }],
+    describe: ({ containers }) => ({
+      level: 'info',
+      message: `the labels of ${formatShortList(containers)} are not shared, which takes an address on starling's network`,
+      fix: 'start it with starling compose; with network_mode, move its labels to a container that has such an address',
+    }),
+    check: '`docker inspect CONTAINER`',
   }),
   'labels-from-image': defineProblem<{ containers: readonly string[]; labels: readonly string[] }>({
     meaning:
-      'Only the operator grants access, and the agent cannot tell who set a label: the image has the same value, or Docker no longer has the image. Such a label is not shared.',
+      "Only the operator grants access, and the agent cannot tell who set a label: the image has the same value, or Docker no longer has the image. None of the container's labels under that prefix is then shared.",
     examples: [{ containers: ['shop-web-1'], labels: ['traefik.enable'] }],
     describe: ({ containers, labels }) =>
       warningMessage(
-        `no proxy sees ${formatShortList(labels)} on ${formatShortList(containers)}, because it may come from the image`,
-        'move the label from the image to the container; if Docker no longer has the image, create the container again',
+        `no proxy sees ${formatShortList(containers)}, because ${formatShortList(labels)} may come from the image`,
+        'remove the label from the image, or give the container another value; if Docker no longer has the image, create the container again',
       ),
     check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",
   }),

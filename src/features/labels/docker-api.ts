@@ -18,6 +18,7 @@ const apiVersion = '1.44'
 const eventDelay = { minMs: 25, maxMs: 500 }
 /** At a stop, a client gets this long for its next inspection, and for all of them. */
 const drainWait = { quietMs: 1_000, maxMs: 5_000 }
+const listsRemembered = 4
 
 export class DockerApi {
   readonly #labels: Pick<LabelsView, 'containers' | 'isComplete'>
@@ -27,8 +28,8 @@ export class DockerApi {
   readonly #streams = new Set<ServerResponse>()
   /** The containers that all event streams have been told of. */
   #announced: readonly ListedContainer[] = []
-  /** The latest list that a client has got. It may inspect a container that has left since, but knows no replacement. */
-  #listed: readonly ListedContainer[] = []
+  /** The latest lists that clients have got. One may inspect a container that has left since, but knows no replacement. */
+  #listed: (readonly ListedContainer[])[] = []
   /** How many inspections the latest lists may still cause. */
   #inspectionsExpected = 0
   #readAt: Millis = Number.NEGATIVE_INFINITY
@@ -41,6 +42,8 @@ export class DockerApi {
   }
 
   handleRequest(request: IncomingMessage, response: ServerResponse): void {
+    // Only a pipelined request has no socket yet. Node would buffer the answers to thousands of them.
+    if (!response.socket) return void request.socket.destroy()
     const [target = '', query] = (request.url ?? '').split(/\?(.*)/s)
     const path = target.replace(/^\/v\d+\.\d+(?=\/)/, '')
     response.setHeader('api-version', apiVersion)
@@ -104,7 +107,7 @@ export class DockerApi {
       const selected = containers.filter(parseFilters(filters))
       if (!this.#isBeingInspected) this.#inspectionsExpected = 0
       this.#inspectionsExpected += selected.length
-      this.#listed = containers
+      this.#listed = [...new Set([containers, ...this.#listed])].slice(0, listsRemembered)
       this.#readAt = this.#clock.now()
       send(response, selected.map(summaryOf))
     } catch (thrown) {
@@ -117,8 +120,10 @@ export class DockerApi {
     this.#inspectionsExpected -= 1
     this.#readAt = this.#clock.now()
     const container =
-      indexById(containers).get(reference) ??
-      indexById(this.#listed).get(reference) ??
+      [containers, ...this.#listed]
+        .values()
+        .map((all) => indexById(all).get(reference))
+        .find(Boolean) ??
       containers.find(({ name }) => name === reference) ??
       containers.find((each) => idOf(each).startsWith(reference))
     if (container) send(response, detailsOf(container))

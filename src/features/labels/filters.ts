@@ -6,6 +6,8 @@ import { idOf, labelsOf, network } from './docker-format.ts'
 
 export class FilterError extends CodedError<'usage'> {}
 
+const valuesMax = 32
+
 type Filter = (container: ListedContainer) => boolean
 
 const filterByName: ReadonlyMap<string, (value: string) => Filter> = new Map([
@@ -32,6 +34,8 @@ export function parseFilters(text: string): Filter {
       )
     // Clients before API 1.22 send a list, and later ones the keys of an object.
     const values = Array.isArray(written) ? written.map(String) : Object.keys(written ?? {})
+    if (values.length > valuesMax)
+      throw new FilterError('usage', `the filter ${name} has over ${valuesMax} values: use fewer`)
     const all = values.map(filterFor)
     if (name === 'label' || all.length === 0) return (each) => all.every((one) => one(each))
     return (each) => all.some((one) => one(each))

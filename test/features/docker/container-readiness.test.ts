@@ -23,7 +23,11 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
   t.after(fake.stop)
   const agentControl = new FakeAgentControl(parsePrefixOrThrow('172.16.8.0/22'))
   agentControl.featureViews = {
-    sharedLabels: { selects: ([key]) => key.startsWith('traefik.'), isUsedElsewhere: () => false },
+    sharedLabels: {
+      prefixes: ['traefik'],
+      selects: ([key]) => key.startsWith('traefik.'),
+      isUsedElsewhere: () => false,
+    },
   }
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await agentControl.command({

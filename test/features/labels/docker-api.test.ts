@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdir, mkdtemp, rm, stat } from 'node:fs/promises'
 import { createServer, get, type IncomingMessage, request } from 'node:http'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -149,6 +150,7 @@ test('a client can inspect all that it was listed, and a stop waits for that', a
   const { api, clock, call, list, change } = await serve(t)
   await list()
   change()
+  await list()
   let isDrained = false
   void api.drain().then(() => {
     isDrained = true
@@ -161,4 +163,12 @@ test('a client can inspect all that it was listed, and a stop waits for that', a
   }
   await clock.advance(25)
   assert.equal(isDrained, true)
+})
+
+test('a client that pipelines its requests is disconnected', async (t) => {
+  const { directory, list } = await serve(t)
+  const client = connect(join(directory, 'docker.sock')).on('error', () => {})
+  client.write('GET /events HTTP/1.1\r\nHost: docker\r\n\r\n'.repeat(100))
+  await new Promise((resolve) => client.resume().on('close', resolve))
+  assert.equal(await list(), '/web /db-1')
 })

@@ -108,9 +108,7 @@ export function printWarnings(found: Findings, selection: Selection): void {
   const split = { here, elsewhere: [...new Set([...remote, ...nowhere])] }
   const warnings = [
     ...warningsAbout(plan, split),
-    ...(createsServices(command)
-      ? unseenLabelWarnings(project, split, survey.labelReadersElsewhere)
-      : []),
+    ...(createsServices(command) ? unseenLabelWarnings(project, split, survey) : []),
     ...dockerWarnings(plan, { here: selected, isPrinted: command === 'config' }),
     ...deployWarnings(project, selected),
     ...encryptionWarnings(found),

@@ -37,7 +37,7 @@ export const labelReaders = ['traefik', 'prometheus'] as const
 
 export const labelReadersFor = (labels: object | null | undefined): string[] =>
   labelReaders.filter((name) =>
-    Object.keys(labels ?? {}).some((key) => key.toLowerCase().startsWith(name)),
+    Object.keys(labels ?? {}).some((key) => key.toLowerCase().split(/[./]/)[0] === name),
   )
 
 /** Marks a service whose running containers have labels for that program. */

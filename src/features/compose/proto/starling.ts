@@ -27,6 +27,7 @@ export interface ComposeProjectResponse {
   readonly unfinished: readonly string[]
   readonly formerMacs: readonly FormerMacInfo[]
   readonly labelReadersElsewhere: readonly string[]
+  readonly sharedPrefixes: readonly string[]
 }
 
 export interface FormerMacInfo {

@@ -4,7 +4,6 @@ import type { Label } from '../../../core/addresses/workload.ts'
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
-import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
 import {
@@ -27,15 +26,19 @@ interface NodeList {
   parsed?: PagedList
 }
 
+export interface DirectoryDeps {
+  readonly cluster: Base['cluster']
+  selects(label: Label): boolean
+  isHostGone(node: NodeId): boolean
+}
+
 export class Directory {
-  readonly #base: Base
-  readonly #selects: (label: Label) => boolean
+  readonly #deps: DirectoryDeps
   readonly #byNode = new Map<NodeId, NodeList>()
   #containers: readonly ListedContainer[] | undefined
 
-  constructor(base: Base, selects: (label: Label) => boolean) {
-    this.#base = base
-    this.#selects = selects
+  constructor(deps: DirectoryDeps) {
+    this.#deps = deps
   }
 
   /** The containers that this host routes to. An unchanged container remains the same object. */
@@ -58,10 +61,6 @@ export class Directory {
     return this.#listsOfLiveHosts().flatMap(([, { list }]) => refusalsIn(list))
   }
 
-  has(node: NodeId): boolean {
-    return this.#byNode.has(node)
-  }
-
   update(node: NodeId, list: PagedList): void {
     if (list.size === 0) this.#byNode.delete(node)
     else this.#byNode.set(node, { byLine: new Map(), ...this.#byNode.get(node), list })
@@ -74,13 +73,13 @@ export class Directory {
   }
 
   ownerOf(address: Address): NodeId | undefined {
-    const { cluster } = this.#base
+    const { cluster, isHostGone } = this.#deps
     const subnet = cluster.subnetOf(address)
-    return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, this.#isHostGone)
+    return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, isHostGone)
   }
 
   #listsOfLiveHosts(): [NodeId, NodeList][] {
-    return [...this.#byNode].filter(([node]) => !this.#isHostGone(node))
+    return [...this.#byNode].filter(([node]) => !this.#deps.isHostGone(node))
   }
 
   #parse(node: NodeId, known: NodeList): ListedContainer[] {
@@ -96,12 +95,9 @@ export class Directory {
   /** This host's readers see only the prefixes that this host's operator has listed. */
   #read(node: NodeId, line: string): ListedContainer | undefined {
     const container = parseContainerLine(line)
-    const labels = container?.labels.filter(this.#selects) ?? []
+    const labels = container?.labels.filter(this.#deps.selects) ?? []
     return container && labels.length > 0 ? { ...container, labels, node } : undefined
   }
-
-  /** A stopped agent does not count, because its containers keep running. */
-  readonly #isHostGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.stateOf(node))
 }
 
 const readersIn = memoized((list: PagedList) =>

@@ -3,8 +3,10 @@
  * containers that mount the socket, and each shared container that refuses a reader.
  *
  *     10.48.0.2,fd00::2 {"name":"shop-web-1","project":"shop","service":"web","labels":[["traefik.enable","true"]],"ports":["80/tcp"]}
- *     >10.48.0.3,edge-traefik-1,traefik
- *     !shop-web-1,10.48.4.2,edge-traefik-1,traefik
+ *     ~reader,10.48.0.3,edge-traefik-1,traefik
+ *     ~refusal,shop-web-1,10.48.4.2,edge-traefik-1,traefik
+ *
+ * The `~` sorts last, so a full page loses those lines before any container.
  */
 
 import type { Label } from '../../../core/addresses/workload.ts'
@@ -45,8 +47,16 @@ export interface Refusal {
 }
 
 /** True if the label's key is the prefix, or continues it after a dot or a slash. Traefik ignores case. */
-export const isUnderPrefix = ([key]: Label, prefix: string): boolean =>
+export const isUnderPrefix = (
+  [key]: readonly [key: string, ...unknown[]],
+  prefix: string,
+): boolean =>
   key.slice(0, prefix.length).toLowerCase() === prefix && './'.includes(key[prefix.length] ?? '.')
+
+/** True if there are labels under the prefix, and `PREFIX.enable=false` is not one of them. */
+export const asksForReader = (labels: readonly Label[], prefix: string): boolean =>
+  labels.some((label) => isUnderPrefix(label, prefix)) &&
+  !labels.some((label) => label.join('=').toLowerCase() === `${prefix}.enable=false`)
 
 export function formatContainerLine({ addresses, ...facts }: SharedContainer): string {
   const ports = facts.ports
@@ -76,20 +86,22 @@ export function parseContainerLine(line: string): SharedContainer | undefined {
   }
 }
 
-export const formatReaderLine = (reader: Reader): string => `>${formatReader(reader)}`
+export const formatReaderLine = (reader: Reader): string => `~reader,${formatReader(reader)}`
 
 export const parseReaderLine = (line: string): Reader | undefined =>
-  line.startsWith('>') ? parseReader(keyOfLine(line).slice(1).split(',')) : undefined
+  line.startsWith('~reader,') ? parseReader(fieldsOf(line)) : undefined
 
 export const formatRefusalLine = ({ container, reader }: Refusal): string =>
-  `!${container},${formatReader(reader)}`
+  `~refusal,${container},${formatReader(reader)}`
 
 export function parseRefusalLine(line: string): Refusal | undefined {
-  if (!line.startsWith('!')) return undefined
-  const [container = '', ...fields] = keyOfLine(line).slice(1).split(',')
+  if (!line.startsWith('~refusal,')) return undefined
+  const [container = '', ...fields] = fieldsOf(line)
   const reader = parseReader(fields)
   return reader && isName(container) ? { container, reader } : undefined
 }
+
+const fieldsOf = (line: string): string[] => keyOfLine(line).split(',').slice(1)
 
 const formatReader = ({ address, name, prefix }: Reader): string =>
   [address.text, name, prefix].join()

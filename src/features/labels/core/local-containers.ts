@@ -1,10 +1,9 @@
 /** Decides which of this host's containers are shared, and says why others are not. */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
-import type { Label } from '../../../core/addresses/workload.ts'
 import { utf8LengthUpperBound } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
-import { formatContainerLine, labelBytesMax, type SharedContainer } from './list.ts'
+import { formatContainerLine, isUnderPrefix, labelBytesMax, type SharedContainer } from './list.ts'
 
 export interface LocalContainer extends SharedContainer {
   /** Undefined if the labels are too long. */
@@ -14,7 +13,7 @@ export interface LocalContainer extends SharedContainer {
 export interface SharingRules {
   readonly bootId: string
   /** The leases may be from a run with other prefixes. */
-  selects(label: Label): boolean
+  readonly prefixes: readonly string[]
 }
 
 /** A container whose health check has not passed is shared, as in Docker: Traefik skips it, and Prometheus does not. */
@@ -22,11 +21,17 @@ const sharedStates = [undefined, 'starting', 'unhealthy']
 
 export function describeLocalContainer(
   leases: ContainerLeases,
-  { bootId, selects }: SharingRules,
+  { bootId, prefixes }: SharingRules,
 ): LocalContainer | undefined {
   const [{ workload = {} }] = leases
   const { name = '', project, service, sharedLabels = [], ports = [], health, state } = workload
-  const labels = sharedLabels.filter(selects)
+  // A label that may be the image's could be the one that protects the site, so the others must not go without it.
+  const whole = prefixes.filter(
+    (prefix) => !workload.unsharedLabelKeys?.some((key) => isUnderPrefix([key], prefix)),
+  )
+  const labels = sharedLabels.filter((label) =>
+    whole.some((prefix) => isUnderPrefix(label, prefix)),
+  )
   // Docker's leases outlast a power cut. With isolation, a reused address is blocked for a while.
   const isServing =
     sharedStates.includes(state) &&

@@ -1,15 +1,17 @@
 /** Finds out whether the containers that read the shared labels can reach the containers that have them. */
 
+import type { Label } from '../../../core/addresses/workload.ts'
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
-import { isUnderPrefix, type Reader, type Refusal, type SharedContainer } from './list.ts'
+import { asksForReader, type Reader, type Refusal, type SharedContainer } from './list.ts'
 
-/** A running container of this host that mounts the socket or its directory. */
-export interface LocalReader {
+/** A running container of this host that mounts the socket or its directory, or that has selected labels. */
+export interface DockerContainer {
   readonly name: string
   readonly image: string
-  readonly mount: 'directory' | 'socket'
+  readonly labels: readonly Label[]
+  readonly mount: 'directory' | 'socket' | undefined
   /** `container`: it shares the network of another container. */
   readonly network: 'host' | 'container' | 'own'
   readonly addresses: readonly string[]
@@ -17,7 +19,7 @@ export interface LocalReader {
 
 /** Returns nothing if the container has no address in the cluster. */
 export function describeReader(
-  local: LocalReader,
+  local: DockerContainer,
   prefixes: readonly string[],
   base: Base,
 ): Reader[] {
@@ -30,7 +32,7 @@ export function describeReader(
 }
 
 function locate(
-  { name, network, addresses }: LocalReader,
+  { name, network, addresses }: DockerContainer,
   base: Base,
 ): Omit<Reader, 'prefix'> | undefined {
   const ipam = base.ipam.view()
@@ -43,13 +45,25 @@ function locate(
   return address && { address, name }
 }
 
-export const findMistakes = (readers: readonly LocalReader[], base: Base): Problem[] =>
+export const findMistakes = (readers: readonly DockerContainer[], base: Base): Problem[] =>
   readers.flatMap((reader): Problem[] => {
     const problem = { code: 'labels-reader-wrong', container: reader.name } as const
     if (reader.network === 'own' && !locate(reader, base))
       return [{ ...problem, mistake: 'network' }]
     return reader.mount === 'socket' ? [{ ...problem, mistake: 'mount' }] : []
   })
+
+export function findUnattached(
+  containers: readonly DockerContainer[],
+  prefixes: readonly string[],
+  base: Base,
+): Problem[] {
+  const names = containers
+    .filter(({ labels }) => prefixes.some((prefix) => asksForReader(labels, prefix)))
+    .filter((each) => each.network !== 'own' || !locate(each, base))
+    .map(({ name }) => name)
+  return names.length > 0 ? [{ code: 'labels-off-network', containers: names.sort() }] : []
+}
 
 /** A container of this host refuses the readers of a prefix if it admits none of them, on any port. */
 export function findRefusals(
@@ -63,11 +77,8 @@ export function findRefusals(
     if (!server || !admittedPorts || isOwnHost || server.text === peer.text) return true
     return admittedPorts({ server, peer, node: parseAddress(caller) }).length > 0
   }
-  const wants = (prefix: string): boolean =>
-    labels.some((label) => isUnderPrefix(label, prefix)) &&
-    !labels.some((label) => label.join('=').toLowerCase() === `${prefix}.enable=false`)
   return [...readersByPrefix]
-    .filter(([prefix, readers]) => wants(prefix) && !readers.some(isAdmitted))
+    .filter(([prefix, readers]) => asksForReader(labels, prefix) && !readers.some(isAdmitted))
     .flatMap(([, readers]) => readers.slice(0, namedReadersMax))
     .map((reader) => ({ container: name, reader }))
 }

@@ -6,12 +6,12 @@ import type { Base, FeatureStateMachine } from '../../../core/agent/feature-stat
 import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
-import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { SharedLabelsView } from '../../offers.ts'
+import { CatchUp } from './catch-up.ts'
 import { Directory, type ListedContainer } from './directory.ts'
 import { formatReaderLine, formatRefusalLine, isUnderPrefix, labelListDefinition } from './list.ts'
 import {
@@ -21,17 +21,18 @@ import {
   type LocalContainer,
 } from './local-containers.ts'
 import {
+  type DockerContainer,
   describeReader,
   describeRefusals,
   findMistakes,
   findRefusals,
-  type LocalReader,
+  findUnattached,
 } from './readers.ts'
 
 declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     /** The first of these events also means that Docker has described its running containers. */
-    labels: { readonly type: 'label-readers-read'; readonly readers: readonly LocalReader[] }
+    labels: { readonly type: 'label-users-read'; readonly containers: readonly DockerContainer[] }
   }
 }
 
@@ -50,11 +51,9 @@ declare module '../../../core/vocabulary/view.ts' {
 
 export type LabelsView = Pick<
   SharedLabels,
-  'prefixes' | 'containers' | 'isComplete' | 'nodesNotSharing'
+  'prefixes' | 'selects' | 'containers' | 'isComplete' | 'nodesNotSharing'
 >
 
-/** A host that never sends its list, or a Docker that never answers, must not keep all other containers from a proxy. */
-const missingListWaitMs = 30_000
 /** A verdict on a reader rests on several lists and on the rules of isolation, which do not arrive together. */
 const readerCheckDelayMs = 2_000
 
@@ -66,27 +65,24 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   readonly #list: PublishedContainerList
   readonly #directory: Directory
   readonly #readerTimer: Timer
-  readonly #giveUpTimer: Timer
+  readonly #catchUp: CatchUp
   readonly #describe: (leases: ContainerLeases) => LocalContainer | undefined
   #leases: readonly ContainerLeases[] | undefined
   #local: readonly LocalContainer[] = []
   /** Undefined until Docker has answered. */
-  #readers: readonly LocalReader[] | undefined
+  #inDocker: readonly DockerContainer[] | undefined
   #linesAboutReaders: readonly string[] = []
-  #isComplete = false
 
   constructor(context: AgentContext, base: Base, prefixes: readonly string[]) {
-    const rules = { bootId: context.config.bootId, selects: this.selects }
+    const rules = { bootId: context.config.bootId, prefixes }
     this.prefixes = prefixes
     this.#context = context
     this.#base = base
     this.#describe = memoized((leases) => describeLocalContainer(leases, rules))
-    this.#directory = new Directory(base, this.selects)
+    this.#catchUp = new CatchUp(context, base)
+    const { isHostGone } = this.#catchUp
+    this.#directory = new Directory({ cluster: base.cluster, selects: this.selects, isHostGone })
     this.#readerTimer = context.createTimer('label-readers', () => this.#checkReaders())
-    this.#giveUpTimer = context.createTimer('label-lists', () => {
-      this.#isComplete = true
-      this.#announceChange()
-    })
     this.#list = base.lists.openOwnList(labelListDefinition)
     // Other nodes tell by the list that this one shares labels.
     this.#list.isPublishedWhenEmpty = true
@@ -106,7 +102,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
 
   /** False from the agent's start until it knows the containers of all hosts. A proxy drops what a list lacks. */
   get isComplete(): boolean {
-    return this.#isComplete
+    return this.#catchUp.isComplete
   }
 
   get nodesNotSharing(): string[] {
@@ -126,8 +122,8 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   }
 
   handle(event: FeatureEvent): void {
-    if (event.type !== 'label-readers-read') return
-    this.#readers = event.readers
+    if (event.type !== 'label-users-read') return
+    this.#inDocker = event.containers
     this.#announceChange()
   }
 
@@ -141,6 +137,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   }
 
   handleConditionsChange(): void {
+    this.#context.wake('leases')
     this.handleTopologyChange()
   }
 
@@ -153,7 +150,16 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
       this.#publish()
       this.#readerTimer.dueIn(readerCheckDelayMs)
     }
-    if (!this.#isComplete) this.#checkCompleteness()
+    const wasComplete = this.isComplete
+    this.#catchUp.update({ awaitsDocker: this.#undescribed.length > 0 })
+    if (this.isComplete !== wasComplete) this.handleTopologyChange()
+  }
+
+  /** The addresses of Docker's containers, as long as Docker has not answered. */
+  get #undescribed(): string[] {
+    return (this.#inDocker ? [] : this.#base.ipam.containers).flatMap(
+      ([{ attachment, address }]) => (attachment.door === 'docker' ? address.text : []),
+    )
   }
 
   #publish(): void {
@@ -175,39 +181,22 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
 
   #announceChange(): void {
     this.#readerTimer.dueIn(readerCheckDelayMs)
-    if (this.#isComplete) this.#context.emitToFeatures({ type: 'shared-labels-changed' })
+    if (this.isComplete) this.#context.emitToFeatures({ type: 'shared-labels-changed' })
     else this.#context.wake('leases')
-  }
-
-  #checkCompleteness(): void {
-    const { lists, cluster, liveness, ipam } = this.#base
-    if (!lists.isInSync) return
-    const awaitsDocker =
-      !this.#readers && ipam.containers.some(([{ attachment }]) => attachment.door === 'docker')
-    const awaitsList = cluster.records
-      .records()
-      .some(
-        (record) =>
-          publishesContainerList(record, labelListDefinition) &&
-          !isHostGone(liveness.stateOf(record.origin)) &&
-          !this.#directory.has(record.origin) &&
-          !lists.hasDeliveredList(record, labelListDefinition),
-      )
-    if (awaitsDocker || awaitsList) return this.#giveUpTimer.dueIn(missingListWaitMs)
-    this.#giveUpTimer.dueAt(Number.POSITIVE_INFINITY)
-    this.#isComplete = true
-    this.#announceChange()
   }
 
   #checkReaders(): void {
     const base = this.#base
     const { self } = this.#context.config
     const directory = this.#directory
-    const local = this.#readers ?? []
+    const local = this.#inDocker?.filter(({ mount }) => mount) ?? []
     // Only a host that isolates can refuse a reader, and all hosts must agree on isolation.
-    const isolates = base.featureViews.isolate !== undefined && this.#isComplete
+    const isolates = base.featureViews.isolate !== undefined && this.isComplete
     const own = isolates ? local.flatMap((each) => describeReader(each, this.prefixes, base)) : []
-    const byPrefix = Map.groupBy(isolates ? directory.readers : [], ({ prefix }) => prefix)
+    const readers = isolates
+      ? directory.readers.filter(({ prefix }) => this.selects([prefix, '']))
+      : []
+    const byPrefix = Map.groupBy(readers, ({ prefix }) => prefix)
     const refusals = this.#local.flatMap((each) => findRefusals(each, byPrefix, base))
     const lines = [...own.map(formatReaderLine), ...refusals.map(formatRefusalLine)]
     this.#linesAboutReaders = [...new Set(lines)]
@@ -215,8 +204,15 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     const ofOwnReaders = (own.length > 0 ? directory.refusals : []).filter(
       ({ reader }) => directory.ownerOf(reader.address) === self,
     )
+    const undescribed = this.#catchUp.isOverdue ? this.#undescribed : []
     this.#context.reportProblems(
       'labels/readers',
+      undescribed.length > 0 && {
+        code: 'labels-left-out',
+        containers: undescribed,
+        why: 'no-docker',
+      },
+      ...findUnattached(this.#inDocker ?? [], this.prefixes, base),
       ...findMistakes(local, base),
       ...describeRefusals([...refusals, ...ofOwnReaders]),
     )

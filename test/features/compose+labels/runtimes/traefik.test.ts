@@ -251,8 +251,9 @@ test('one Traefik serves the containers of all hosts', (t) =>
         docker run -d --name elsewhere ${labelFlags('elsewhere')} -v ${socketMount} stand-in
         docker run -d --name file --network host -v /run/starling/shared/labels/docker.sock:/docker.sock stand-in sleep inf`)
       for (const text of [
-        /traefik.enable on inherits/,
-        /sees long/,
+        /sees inherits/,
+        /labels of elsewhere are not/,
+        /labels of long/,
         /elsewhere reads/,
         /file mounts/,
       ])
@@ -282,9 +283,9 @@ test('one Traefik serves the containers of all hosts', (t) =>
     })
 
     await t.test('a host that stops sharing leaves the list, and keeps no labels', async () => {
-      await h2.sh('cd /run/starling/shared/labels; rm docker.sock; touch docker.sock')
+      await h2.sh('cd /run/starling/shared/labels; rm docker.sock; mkdir -p docker.sock/x')
       await adviceFor(h2, 'labels-socket-failed')
-      await h2.sh('rm /run/starling/shared/labels/docker.sock; systemctl restart starling')
+      await h2.sh('rm -r /run/starling/shared/labels/docker.sock; systemctl restart starling')
       await h2.sh('starling set --unset shareLabels')
       await eventually(h1, listShared, /^sites-web-1$/)
       await eventually(h2, '! grep -s example.com /var/lib/starling/docker-labels')

@@ -19,6 +19,17 @@ const traefik: Service = {
 
 const networkCases: readonly [string, Record<string, Service>, string | undefined][] = [
   ['its only other network', { web: { labels, networks: on('default', 'proxy') } }, 'proxy'],
+  ['its only network', { web: { labels, networks: on('named') } }, 'named'],
+  [
+    'no network that only the file knows',
+    { web: { labels, networks: on('default', 'named') } },
+    undefined,
+  ],
+  [
+    'nothing for a Traefik on the host',
+    { traefik: { ...traefik, networks: {} }, web: { labels, networks: on('default', 'proxy') } },
+    undefined,
+  ],
   ['nothing without labels', { web: { networks: on('proxy') } }, undefined],
   ['nothing on one network', { web: { labels } }, undefined],
   [
@@ -55,7 +66,11 @@ for (const [what, services, expected] of networkCases)
   test(`a member's traefik.docker.network names ${what}`, () => {
     const external = ['proxy', 'data', 'absent'].map((name) => [name, { name, external: true }])
     const dockerNetworks = new Map(['proxy', 'data'].map((name) => [name, { name }]))
-    const plan = planOf(services, Object.fromEntries(external), { dockerNetworks })
+    const plan = planOf(
+      services,
+      { ...Object.fromEntries(external), named: { name: 'named' } },
+      { dockerNetworks },
+    )
     const override = parse(formatOverride(plan, { here: [], links: [] }), { logLevel: 'silent' })
     assert.equal(override.services.web.labels['traefik.docker.network'], expected)
   })
@@ -64,7 +79,11 @@ test("up warns once if a proxy with Docker's socket misses the labels of another
   const warned = (proxy: Service, here: string[], labelledElsewhere: string[] = [], more = {}) => {
     const { project } = planOf({ proxy, web: { image: 'traefik/whoami', labels }, ...more })
     const elsewhere = ['proxy', 'web'].filter((name) => !here.includes(name))
-    return unseenLabelWarnings(project, { here, elsewhere }, labelledElsewhere).length
+    return unseenLabelWarnings(
+      project,
+      { here, elsewhere },
+      { labelReadersElsewhere: labelledElsewhere, sharedPrefixes: [] },
+    ).length
   }
   const both = ['proxy', 'web']
   assert.deepEqual(
@@ -83,4 +102,11 @@ test("up warns once if a proxy with Docker's socket misses the labels of another
     warned({ ...traefik, volumes: mounting('/run/starling/shared/labels') }, ['proxy'], [], guard),
     0,
   )
+})
+
+test('its advice keeps the prefixes that are shared, and a place for secrets', () => {
+  const { project } = planOf({ prometheus: { volumes: traefik.volumes ?? [], secrets: [{}] } })
+  const cluster = { labelReadersElsewhere: ['prometheus'], sharedPrefixes: ['traefik'] }
+  const warnings = unseenLabelWarnings(project, { here: ['prometheus'], elsewhere: [] }, cluster)
+  assert.match(warnings.join(), /shareLabels=traefik,prometheus on .*:\/labels:ro/)
 })

@@ -146,9 +146,15 @@ test("no line of a peer spoils the list, or names another host's address", () =>
   ]
   publish([
     ...texts.map((text, at) => `${own(at)} ${text}`),
-    ...[foreign, `${own(100)},${foreign}`, '192.0.2.1', '127.0.0.1', '300.1.1.1', '>', '!'].map(
-      (key) => `${key} ${JSON.stringify({ ...good, name: 'forged' })}`,
-    ),
+    ...[
+      foreign,
+      `${own(100)},${foreign}`,
+      '192.0.2.1',
+      '127.0.0.1',
+      '300.1.1.1',
+      '~reader,',
+      '~refusal,',
+    ].map((key) => `${key} ${JSON.stringify({ ...good, name: 'forged' })}`),
     `${own(101)} ${JSON.stringify(good)}`,
   ])
   h2.push({ type: 'deadline' })
@@ -230,9 +236,18 @@ test('after a start, the list waits for Docker if that has containers here', () 
   cluster.connect(h1, h2)
   cluster.advance(10_000)
   assert.equal(labelsOf(h2).isComplete, false)
-  h2.push({ type: 'label-readers-read', readers: [] })
+  const answer = { type: 'label-users-read', containers: [] } as const
+  h2.push(answer)
   cluster.settle()
   assert.equal(labelsOf(h2).isComplete, true)
+
+  h2.restart()
+  cluster.connect(h1, h2)
+  cluster.advance(40_000)
+  assert.deepEqual([labelsOf(h2).isComplete, h2.problems('labels-left-out').length], [true, 1])
+  h2.push(answer)
+  cluster.advance(3_000)
+  assert.deepEqual(h2.problems('labels-left-out'), [])
 })
 
 test('the nodes that do not share labels are known', () => {
@@ -240,3 +255,60 @@ test('the nodes that do not share labels are known', () => {
   assert.deepEqual(labelsOf(h1).nodesNotSharing, [h2.agent.view().name])
   assert.deepEqual(labelsOf(startCluster().h1).nodesNotSharing, [])
 })
+
+test('one label of the image keeps back all labels under its prefix, and no others', () => {
+  const { cluster, h2, describe } = startCluster({
+    stateMachines: [sharing('traefik', 'prometheus')],
+  })
+  const sharedLabels: Label[] = [
+    ['traefik.enable', 'true'],
+    ['prometheus.job', 'web'],
+  ]
+  describe(
+    h2,
+    site('web', { sharedLabels, unsharedLabelKeys: ['traefik.http.routers.web.middlewares'] }),
+  )
+  cluster.advance(1_000)
+  assert.deepEqual(labelsOf(h2).containers[0]?.labels, sharedLabels.slice(1))
+  assert.equal(h2.problems('labels-from-image').length, 1)
+})
+
+for (const hasSeeds of [false, true])
+  for (const own of [0, 1])
+    test(`after a crash ${hasSeeds ? 'with' : 'without'} seeds, node ${own} lists neither a replaced container nor a dead host's`, () => {
+      const cluster = new TestCluster()
+      const hosts = nodesInIdOrder(3).map((node, at) =>
+        cluster.startHost(node, { ...withTraefik, hasSeeds: at !== own }),
+      )
+      const [proxy, other, dead] = [own, 1 - own, 2].map((at) => hosts[at]) as [
+        TestHost,
+        TestHost,
+        TestHost,
+      ]
+      cluster.connectAll()
+      cluster.advance(40_000)
+      describeContainer(cluster, dead, site('dead'))
+      describeContainer(cluster, other, site('old'))
+      cluster.advance(130_000)
+      for (const host of [proxy, other]) cluster.cutLink(host, dead)
+      cluster.advance(130_000)
+      describeContainer(cluster, other, site('new'))
+      describeContainer(cluster, other, site('old', { state: 'stopping' }))
+      cluster.advance(5_000)
+
+      proxy.restart({ hasSeeds })
+      const served = new Set<string>()
+      for (let ms = 0; ms < 40_000; ms += 10) {
+        if (ms === 500) cluster.connect(proxy, other)
+        cluster.advance(10)
+        if (labelsOf(proxy).isComplete || ms > 2_000)
+          served.add(`${labelsOf(proxy).isComplete} ${namesListedBy(proxy)}`)
+      }
+      assert.deepEqual([...served], ['true new'])
+
+      proxy.restart({ hasSeeds })
+      cluster.advance(100)
+      cluster.connectAll()
+      cluster.advance(2_000)
+      assert.deepEqual(namesListedBy(proxy), ['dead', 'new'])
+    })

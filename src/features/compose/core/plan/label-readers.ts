@@ -1,5 +1,6 @@
 /** Keeps a file's labels working for Traefik and Prometheus, which read them from Docker's socket. */
 
+import { formatShortList } from '../../../../core/text/format-list.ts'
 import { sharedLabelsDirectory } from '../../../offers.ts'
 import { labelReaders, labelReadersFor } from '../list.ts'
 import type { Split } from './limits.ts'
@@ -29,23 +30,29 @@ export function traefikNetworkOf(
   if (networks.some(({ name }) => name === written)) return host.network
   const proxies = servicesRunning(project, 'traefik').map(([, each]) => each)
   const common = networks.filter((network) => proxies.some((proxy) => isOn(proxy, network.key)))
-  // A Traefik of another project can be on any network that Docker has, and on an external one.
+  // A Traefik of another project is on the member's only network, or on an external one.
   const joinable = networks.filter(
-    ({ key, fate }) => fate !== 'replaced' || project.networks.get(key)?.external,
+    ({ key, fate }) =>
+      networks.length === 1 || (fate !== 'local' && project.networks.get(key)?.external),
   )
   const [only, ...others] = new Set(
-    (common.length > 0 ? common : joinable).map(({ name, fate }) =>
+    (proxies.length > 0 ? common : joinable).map(({ name, fate }) =>
       fate === 'replaced' ? host.network : name,
     ),
   )
   return others.length === 0 ? only : undefined
 }
 
-/** `labelledElsewhere` are the programs for which running containers of other hosts have labels. */
+export interface LabelsInCluster {
+  /** The programs for which running containers of other hosts have labels. */
+  readonly labelReadersElsewhere: readonly string[]
+  readonly sharedPrefixes: readonly string[]
+}
+
 export function unseenLabelWarnings(
   project: Project,
   { here, elsewhere }: Split,
-  labelledElsewhere: readonly string[],
+  { labelReadersElsewhere, sharedPrefixes }: LabelsInCluster,
 ): string[] {
   const hasSocketProxy = [...project.services].some(
     ([name, each]) => `${name} ${each.image}`.includes('socket') && mountsDockersSocket(each),
@@ -59,15 +66,25 @@ export function unseenLabelWarnings(
     if (service.volumes?.some(({ source }) => source?.includes(sharedLabelsDirectory))) return false
     if (!mountsDockersSocket(service) && !(hasSocketProxy && reader === 'traefik')) return false
     return here.includes(name)
-      ? labelledElsewhere.includes(reader) || haveLabels(elsewhere)
+      ? labelReadersElsewhere.includes(reader) || haveLabels(elsewhere)
       : elsewhere.includes(name) && haveLabels(here)
   }
-  return labelReaders.flatMap((reader) => {
-    const [name] = servicesRunning(project, reader).find((each) => missesLabels(reader, each)) ?? []
-    return name
-      ? `${name} sees only the labels of its own host: run starling set shareLabels=${reader} on each host, and mount /run/starling/${sharedLabelsDirectory}:/var/run:ro in place of Docker's socket`
-      : []
-  })
+  const found = labelReaders.flatMap((reader) =>
+    servicesRunning(project, reader)
+      .filter((each) => missesLabels(reader, each))
+      .map(([name, { secrets }]) => ({ reader, name, secrets })),
+  )
+  if (found.length === 0) return []
+  // `set` replaces the list.
+  const prefixes = new Set([...sharedPrefixes, ...found.map(({ reader }) => reader)])
+  const directory = `/run/starling/${sharedLabelsDirectory}`
+  // A mount at /var/run leaves no place for secrets.
+  const change = found.some(({ secrets }) => secrets?.length)
+    ? `mount ${directory}:/labels:ro, and name unix:///labels/docker.sock as Docker's endpoint`
+    : `mount ${directory}:/var/run:ro in place of Docker's socket`
+  return [
+    `Docker's socket shows ${formatShortList(found.map(({ name }) => name))} only the labels of one host: run starling set shareLabels=${[...prefixes].join()} on each host, and ${change}`,
+  ]
 }
 
 const servicesRunning = ({ services }: Project, program: string): [string, Service][] =>
