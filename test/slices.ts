@@ -53,6 +53,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/deploy/debian.test.ts', 1],
   ['test/features/compose/runtimes/second-day.test.ts', 1],
   ['test/features/image/runtimes/host.test.ts', 1],
+  ['test/features/compose+labels/runtimes/traefik.test.ts', 2],
   ['test/features/fast-path+policy+services/e2e/security.test.ts', 2],
   ['test/features/image/runtimes/cluster.test.ts', 2],
   ['test/e2e/attacks-by-record.test.ts', 3],

@@ -46,6 +46,18 @@ test('a container is listed everywhere within a second, with its health, until i
   }
 })
 
+test('a stop does not wait behind many starts', () => {
+  const { cluster, h1, h2, describe } = startCluster()
+  for (let at = 0; at < 8; at += 1) {
+    describe(h2, site(`web-${at}`))
+    cluster.advance(15)
+  }
+  assert.ok(!namesListedBy(h1).includes('web-7') && namesListedBy(h1).includes('web-0'))
+  describe(h2, site('web-0', { state: 'stopping' }))
+  cluster.advance(15)
+  assert.ok(!namesListedBy(h1).includes('web-0'))
+})
+
 test('a change sends only its own line', () => {
   const { cluster, h1, h2, describe } = startCluster()
   for (let at = 0; at < 10; at += 1) describe(h2, site(`web-${at}`))
@@ -301,7 +313,7 @@ for (const hasSeeds of [false, true])
       for (let ms = 0; ms < 40_000; ms += 10) {
         if (ms === 500) cluster.connect(proxy, other)
         cluster.advance(10)
-        if (labelsOf(proxy).isComplete || ms > 2_000)
+        if (labelsOf(proxy).isComplete || ms > (hasSeeds ? 2_000 : 600))
           served.add(`${labelsOf(proxy).isComplete} ${namesListedBy(proxy)}`)
       }
       assert.deepEqual([...served], ['true new'])
