@@ -22,27 +22,39 @@ interface Plan {
   readonly size: number
   readonly sharingHosts: number
   readonly starts: number
+  /** V8 returns unused memory after about 20 s of rest. */
   readonly restMs: number
 }
 
 export const labels: Benchmark = async ({ quick, print, program }) => {
   const plan = quick
     ? { program, size: 16, sharingHosts: 10, starts: 1, restMs: 0 }
-    : { program, size: 128, sharingHosts: 100, starts: 5, restMs: 10_000 }
-  print(`one agent among ${plan.size} hosts, of which none or ${plan.sharingHosts} share labels`)
+    : { program, size: 128, sharingHosts: 100, starts: 3, restMs: 25_000 }
+  print(
+    `one agent among ${plan.size} hosts, of which none, one or ${plan.sharingHosts} share labels`,
+  )
   const taken = await withCluster(2, (cluster) => measure(cluster, plan))
   if (!taken) return { figures: [], notes: [noObserver] }
-  const { first, later, reloads, memory, plainMemory } = taken
+  const [off = [], few = [], full = []] = [0, 1, plan.sharingHosts].map((count) =>
+    taken.filter(({ sharingHosts }) => sharingHosts === count),
+  )
+  const first = full.flatMap(({ lists }) => lists.slice(0, 1))
+  const later = full.flatMap(({ lists }) => lists.slice(1))
+  const reloads = full.flatMap((run) => run.reloads)
+  const memoryOf = (runs: readonly Run[]) => runs.map(({ rss }) => rss)
+  const memoryBeside = (what: string, runs: readonly Run[]) =>
+    figure(`RSS of the agent, beside one ${what}`, 'MB', memoryOf(full), {
+      against: { what: 'there', samples: memoryOf(runs) },
+      goal: { medianMax: Math.floor(median(memoryOf(runs))) + 10 },
+    })
   const change = measureChange(new CrowdNodes(plan))
   return {
     figures: [
       figure('the first list after a start', 'ms', first, { goal: { medianMax: 50 } }),
-      figure('a later list', 'ms', later, { goal: { p99Max: 50 } }),
+      figure('the same list again', 'ms', later, { goal: { p99Max: 50 } }),
       figure('a list and all inspections, as Traefik makes them', 'ms', reloads),
-      figure('RSS of the agent', 'MB', memory, {
-        against: { what: 'without labels', samples: plainMemory },
-        goal: { medianMax: Math.floor(median(plainMemory)) + 10 },
-      }),
+      memoryBeside('that lists ten containers', few),
+      memoryBeside('without the feature', off),
       figure('lines in the record for one new container', 'count', [change.lines], {
         goal: { medianMax: 1 },
       }),
@@ -51,45 +63,53 @@ export const labels: Benchmark = async ({ quick, print, program }) => {
   }
 }
 
-async function measure({ hosts }: Cluster, plan: Plan) {
+interface Run extends Readonly<Record<'lists' | 'reloads', readonly number[]>> {
+  readonly sharingHosts: number
+  readonly rss: number
+}
+
+async function measure({ hosts }: Cluster, plan: Plan): Promise<Run[]> {
   const [host] = hosts as [LabHost]
-  const taken: Record<'first' | 'later' | 'reloads' | 'memory' | 'plainMemory', number[]> = {
-    first: [],
-    later: [],
-    reloads: [],
-    memory: [],
-    plainMemory: [],
-  }
+  const runs: Run[] = []
   for (let start = 0; start < plan.starts; start += 1)
-    for (const sharingHosts of [0, plan.sharingHosts]) {
+    for (const sharingHosts of [0, 1, plan.sharingHosts]) {
       const nodes = new CrowdNodes({ size: plan.size, sharingHosts })
       await using _players = await startPlayers(hosts, nodes, 1)
       const flags = sharingHosts > 0 ? ['--share-labels', 'traefik'] : []
       await host.startAgent([...(await enlist(host, nodes)), ...flags], plan.program)
       await wellOff(host)
-      if (sharingHosts > 0) {
-        const socketPath = join(dirname(host.socket), 'shared/labels/docker.sock')
-        const read = async (path: string): Promise<string> =>
-          text((await once(get({ socketPath, path }), 'response'))[0])
-        const list = () => read('/containers/json')
-        taken.first.push(await timed(list))
-        const listed: { Id: string }[] = JSON.parse(await list())
-        if (listed.length !== 10 * sharingHosts) throw new Error('the list is incomplete')
-        for (let round = 0; round < 10; round += 1) {
-          taken.later.push(await timed(list))
-          taken.reloads.push(
-            await timed(async () => {
-              await list()
-              for (const { Id } of listed) await read(`/containers/${Id}/json`)
-            }),
-          )
-        }
-      }
+      const counts = { containers: 10 * sharingHosts, inspections: 10 * plan.sharingHosts }
+      const times = sharingHosts > 0 ? await readSocket(host, counts) : { lists: [], reloads: [] }
       await pause(plan.restMs)
-      taken[sharingHosts > 0 ? 'memory' : 'plainMemory'].push(memoryMb(host.agentPid ?? 0).rss)
+      runs.push({ sharingHosts, ...times, rss: memoryMb(host.agentPid ?? 0).rss })
       await wipe({ hosts: [host] })
     }
-  return taken
+  return runs
+}
+
+/** A short list gets as many inspections as a long one, so that V8 compiles the same code. */
+async function readSocket(
+  host: LabHost,
+  { containers, inspections }: Record<'containers' | 'inspections', number>,
+): Promise<Pick<Run, 'lists' | 'reloads'>> {
+  const socketPath = join(dirname(host.socket), 'shared/labels/docker.sock')
+  const read = async (path: string): Promise<string> =>
+    text((await once(get({ socketPath, path }), 'response'))[0])
+  const list = () => read('/containers/json')
+  const lists = [await timed(list)]
+  const listed: { Id: string }[] = JSON.parse(await list())
+  if (listed.length !== containers) throw new Error('the list is incomplete')
+  const reload = async (): Promise<void> => {
+    await list()
+    for (let at = 0; at < inspections; at += 1)
+      await read(`/containers/${listed[at % containers]?.Id}/json`)
+  }
+  const reloads: number[] = []
+  for (let round = 0; round < 10; round += 1) {
+    lists.push(await timed(list))
+    reloads.push(await timed(reload))
+  }
+  return { lists, reloads }
 }
 
 async function timed(work: () => Promise<unknown>): Promise<number> {

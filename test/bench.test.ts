@@ -33,7 +33,7 @@ const figureCounts: ReadonlyMap<string, number> = new Map([
   ['scale', 14],
   ['crowd', 4],
   ['overlaps', 8],
-  ['labels', 5],
+  ['labels', 6],
 ])
 
 /** The figures that count what should not happen. Only these may be zero. */

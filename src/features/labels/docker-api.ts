@@ -109,7 +109,10 @@ export class DockerApi {
       this.#inspectionsExpected += selected.length
       this.#listed = [...new Set([containers, ...this.#listed])].slice(0, listsRemembered)
       this.#readAt = this.#clock.now()
-      send(response, selected.map(summaryOf))
+      response.writeHead(200, jsonHeaders)
+      response.end(
+        selected.length === containers.length ? encodeList(containers) : encodeList(selected),
+      )
     } catch (thrown) {
       refuse(response, thrown instanceof FilterError ? 400 : 500, errorMessageOf(thrown))
     }
@@ -162,6 +165,11 @@ export class DockerApi {
 
 const indexById = memoized(
   (containers: readonly ListedContainer[]) => new Map(containers.map((each) => [idOf(each), each])),
+)
+
+/** One container at a time, so that the objects are collected young. */
+const encodeList = memoized((containers: readonly ListedContainer[]) =>
+  Buffer.from(`[${containers.map((each) => JSON.stringify(summaryOf(each))).join()}]`),
 )
 
 const jsonHeaders = { 'content-type': 'application/json' }

@@ -14,15 +14,14 @@ export const idOf = memoized(({ node, addresses, name }: ListedContainer): strin
 )
 
 /** Traefik balances the containers of one Compose service. */
-export const labelsOf = ({
-  labels,
-  project,
-  service,
-}: ListedContainer): Record<string, string> => ({
-  ...Object.fromEntries(labels),
-  ...(project && { [composeLabelKey('project')]: project }),
-  ...(service && { [composeLabelKey('service')]: service }),
-})
+export function labelsOf({ labels, project, service }: ListedContainer): Record<string, string> {
+  // For an ordinary object, V8 would keep a hidden class for each container's keys.
+  const all: Record<string, string> = Object.create(null)
+  for (const [key, value] of labels) all[key] = value
+  if (project) all[composeLabelKey('project')] = project
+  if (service) all[composeLabelKey('service')] = service
+  return all
+}
 
 /** An element of `/containers/json`. */
 export const summaryOf = (container: ListedContainer): object => ({
