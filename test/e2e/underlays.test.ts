@@ -140,7 +140,11 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
     const [near, far] = await startHostPair(lab, { lan: 1 })
     await run(lab, { switchScript: antiSpoofingScript() })
     const from = performance.now()
-    for (const { host } of [near, far]) await host.waitForNote('path-changed')
+    // The log may have earlier changes, because IPv6 fails on a new link until its link-local address is usable.
+    for (const { host } of [near, far])
+      await until('both families are wrapped', async () =>
+        /IPv4 +wrapped .*\n.*IPv6 +wrapped /.test((await host.cli('peers')).stdout),
+      )
     await waitUntilAllHealthy(lab)
     t.diagnostic(`fell back in ${Math.round(performance.now() - from)} ms`)
     assert.match((await near.host.cli('routes')).stdout, /direct is blocked/)
