@@ -77,6 +77,9 @@ export type DockerEvent =
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
+/** `atMs` is Docker's time of the event, in ms since 1970. */
+export type TimedDockerEvent = DockerEvent & { readonly atMs?: number }
+
 export type DockerClient = ReturnType<typeof createDockerClient>
 
 /** Turns a "not found" error from Docker into undefined. */
@@ -145,7 +148,7 @@ export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
 async function openEventStream(
   path: string,
   signal: AbortSignal,
-): Promise<AsyncIterable<DockerEvent>> {
+): Promise<AsyncIterable<TimedDockerEvent>> {
   const query = new URLSearchParams({
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
@@ -160,9 +163,12 @@ async function openEventStream(
   return parseEventStream(answer.setEncoding('utf8'))
 }
 
-async function* parseEventStream(events: AsyncIterable<string>): AsyncGenerator<DockerEvent> {
-  for await (const line of splitLines(events, maxResponseBytes))
-    yield* [parseEvent(parse(line)) ?? []].flat()
+async function* parseEventStream(events: AsyncIterable<string>): AsyncGenerator<TimedDockerEvent> {
+  for await (const line of splitLines(events, maxResponseBytes)) {
+    const message = objectOrEmpty(parse(line))
+    const event = parseEvent(message)
+    if (event) yield { ...event, atMs: Number(message.timeNano) / 1e6 }
+  }
 }
 
 function parseEvent(event: unknown): DockerEvent | undefined {

@@ -14,7 +14,7 @@ import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainersView, DockerContainerView } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './container-metadata-sync.ts'
-import type { DockerClient, DockerEvent } from './docker-client.ts'
+import type { DockerClient, DockerEvent, TimedDockerEvent } from './docker-client.ts'
 import { DockerHealthMonitor } from './docker-health-monitor.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
@@ -48,6 +48,8 @@ declare module '../../ports/offers.ts' {
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
 const pollMs = 2_000
+/** An event that seems older than this comes from a clock that has been set back. */
+const replayedEventAgeMsMax = 60_000
 /**
  * How long to wait before reconnecting after dockerd has closed the connection. dockerd is probably shutting down, so
  * this gives it time to finish.
@@ -244,17 +246,26 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
     // Handle events concurrently, because inspecting a container blocks until it has started.
     for await (const change of changes) {
-      this.#handleEvent(change).catch(failed)
+      if (!this.#isAboutEarlierRun(change)) this.#handleEvent(change).catch(failed)
       for (const observer of observers) observer.handleEvent(change).catch(failed)
     }
     throw new Error('Docker closed the connection')
   }
 
   /** Reads the running containers, and returns a stream of Docker events for later changes. */
-  async #subscribeAndList(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
+  async #subscribeAndList(signal: AbortSignal): Promise<AsyncIterable<TimedDockerEvent>> {
     const changes = await this.#deps.engine.streamEvents(signal)
     await this.#metadata.syncAllContainers()
     return changes
+  }
+
+  /** The stream begins with events from before the listing. If a container has restarted since, it has not stopped. */
+  #isAboutEarlierRun(event: TimedDockerEvent): boolean {
+    if (event.type === 'networks' || event.type === 'created' || event.type === 'container')
+      return false
+    const beforeStartMs =
+      Date.parse(this.#index.byId(event.id)?.startedAt ?? '') - (event.atMs ?? Number.NaN)
+    return beforeStartMs > 0 && beforeStartMs < replayedEventAgeMsMax
   }
 
   async #handleEvent(change: DockerEvent): Promise<void> {

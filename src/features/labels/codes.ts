@@ -47,7 +47,7 @@ export const labelMessages = {
     examples: [{ containers: ['shop-web-1'] }],
     describe: ({ containers }) => ({
       level: 'info',
-      message: `the labels of ${formatShortList(containers)} are not shared, which takes an address on starling's network`,
+      message: `the labels of ${formatShortList(containers)} are not shared, because only containers on starling's network are`,
       fix: 'start it with starling compose; with network_mode, move its labels to a container that has such an address',
     }),
     check: '`docker inspect CONTAINER`',

@@ -28,7 +28,7 @@ export class DockerApi {
   readonly #streams = new Set<ServerResponse>()
   /** The containers that all event streams have been told of. */
   #announced: readonly ListedContainer[] = []
-  /** The latest lists that clients have got. One may inspect a container that has left since, but knows no replacement. */
+  /** The lists that were sent last. A container that has left since can still be inspected, or its site would have a gap. */
   #listed: (readonly ListedContainer[])[] = []
   /** How many inspections the latest lists may still cause. */
   #inspectionsExpected = 0
@@ -70,8 +70,9 @@ export class DockerApi {
   }
 
   handleChange(): void {
-    for (const answer of this.#labels.isComplete ? this.#held.values() : []) answer()
-    if (this.#labels.isComplete) this.#held.clear()
+    if (!this.#labels.isComplete) return
+    for (const answer of this.#held.values()) answer()
+    this.#held.clear()
     if (this.#streams.size > 0 && !this.#cancelEvent) this.#scheduleEvent(this.#clock.now())
   }
 
@@ -109,10 +110,8 @@ export class DockerApi {
       this.#inspectionsExpected += selected.length
       this.#listed = [...new Set([containers, ...this.#listed])].slice(0, listsRemembered)
       this.#readAt = this.#clock.now()
-      response.writeHead(200, jsonHeaders)
-      response.end(
-        selected.length === containers.length ? encodeList(containers) : encodeList(selected),
-      )
+      const body = encodeList(selected.length === containers.length ? containers : selected)
+      response.writeHead(200, jsonHeaders).end(body)
     } catch (thrown) {
       refuse(response, thrown instanceof FilterError ? 400 : 500, errorMessageOf(thrown))
     }
@@ -167,7 +166,7 @@ const indexById = memoized(
   (containers: readonly ListedContainer[]) => new Map(containers.map((each) => [idOf(each), each])),
 )
 
-/** One container at a time, so that the objects are collected young. */
+/** Encodes one container at a time, so that its objects never reach V8's old generation. */
 const encodeList = memoized((containers: readonly ListedContainer[]) =>
   Buffer.from(`[${containers.map((each) => JSON.stringify(summaryOf(each))).join()}]`),
 )

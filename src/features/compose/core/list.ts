@@ -32,7 +32,7 @@ export const fileWord = (project: string): string => `${projectWord(project)}*`
 
 export const dataWord = 'data'
 
-/** The programs that the manual promises to show the labels of all hosts. Their labels begin with their names. */
+/** The programs for which shared labels are supported. The keys of a program's labels begin with its name. */
 export const labelReaders = ['traefik', 'prometheus'] as const
 
 export const labelReadersFor = (labels: object | null | undefined): string[] =>

@@ -35,7 +35,7 @@ export interface SharedContainer {
 export interface Reader {
   /** For a container on its host's network, this is the host's gateway. */
   readonly address: Address
-  /** What the label `starling.allow` must name: the container, or its host's address. */
+  /** The name that admits this reader in a `starling.allow` label. On the host's network, it is the host's address. */
   readonly name: string
   /** The prefix of the labels that it follows. A container that follows several counts as several readers. */
   readonly prefix: string

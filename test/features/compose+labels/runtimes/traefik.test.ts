@@ -180,6 +180,19 @@ test('one Traefik serves the containers of all hosts', (t) =>
     )
 
     await t.test(
+      'an agent that starts just after a restart of a container keeps it listed',
+      async () => {
+        await h2.sh('docker restart -t 0 sites-web-1')
+        await eventually(h2, listShared, /^sites-web-1 sites-web-1$/)
+        await h2.sh('systemctl restart starling')
+        // The agent has handled Docker's earlier events once it lists a later container.
+        await h2.sh(`docker run -d --name late --network starling ${labelFlags('late')} stand-in`)
+        assert.equal(await eventually(h1, listShared, /late/), 'late sites-web-1 sites-web-1')
+        await h2.sh('docker rm -f late')
+      },
+    )
+
+    await t.test(
       'status says on both hosts that isolation shuts Traefik out, and its advice helps',
       async () => {
         await using blog = await new ProjectFolder('blog', hosts).write({
