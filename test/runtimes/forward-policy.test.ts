@@ -74,8 +74,9 @@ test('a host with Docker routes for strangers only as it would without starling'
 
     await t.test('after the steps for an agent in a container', async () => {
       const guide = readCodeBlockFromGuide.bind(null, 'docs/reference/container.md')
+      const ipv6 = guide('IPv6', 0, { POOL: pools[1] })
       // This Debian has no procps, and the reboot applies the file.
-      await h1.sh(`${guide('Prepare the host', 0, { 'sysctl -ep': 'cat' })}\n${guide('IPv6')}`)
+      await h1.sh(`${guide('Prepare the host', 0, { 'sysctl -ep': 'cat' })}\n${ipv6}`)
       await reboot()
       assert.equal(await h1.sh('cat /proc/sys/net/ipv6/conf/all/forwarding'), '1')
       await assertClosed()
