@@ -142,7 +142,7 @@ static void request_stop(int signal_number) {
 
 pid_t hold_ipv6_forwarding(const char *directory, const char *bridge, bool (*is_agent_running)(void)) {
     if (chdir(directory) != 0 || read_sysctl(FORWARDING) != 0) {
-        /* A relay that was killed may have left the rule. */
+        /* A managed plugin that was killed may have left the rule. */
         change_rule(RTM_DELRULE);
         return 0;
     }

@@ -1,5 +1,5 @@
 /*
- * Relays dockerd's calls to the IPAM driver of an agent that runs in a container.
+ * Passes dockerd's calls on to the IPAM driver of an agent that runs in a container.
  *
  * dockerd asks for its IPAM drivers before it starts any container, and waits 15 s for one that is missing. This
  * program runs as a managed plugin, which dockerd starts earlier and stops later. While the agent is absent, it
@@ -189,13 +189,13 @@ static bool is_agent_running(void) {
     return find_listener(agent_socket, &(struct sockaddr_un){0});
 }
 
-/* True if the package's agent serves dockerd. Unlike a relay, it binds to the socket's final name. */
+/* True if the package's agent serves dockerd. Unlike the managed plugin, it binds to the socket's final name. */
 static bool is_driver_served_directly(void) {
     struct sockaddr_un bound = {0};
     return find_listener(driver_socket, &bound) && !strstr(bound.sun_path, ".draft");
 }
 
-/* Renames, so that a new relay takes over from the old relay without a gap. */
+/* Renames, so that a new managed plugin takes over from the old one without a gap. */
 static int listen_on(const char *path) {
     char draft[sizeof address_of(path).sun_path];
     snprintf(draft, sizeof draft, "%s", path);

@@ -66,7 +66,7 @@ export function keepListening(
     try {
       if (server.listening) {
         if ((await identifyFile(path)) === ownFile) return checkIntervalMs
-        // Closing the server removes the other socket, such as that of a relay which an installation from the image has left.
+        // Closing the server removes the other socket, such as that of a managed plugin left by an installation from the image.
         server.close()
       }
       await listen()

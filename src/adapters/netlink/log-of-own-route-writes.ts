@@ -1,5 +1,5 @@
 /**
- * Remembers the agent's own route writes until the monitor process, which relays kernel notifications, has caught up
+ * Remembers the agent's own route writes until the monitor process, which passes on kernel notifications, has caught up
  * with them. The log is used to discard a late notification about a route that the agent has since rewritten.
  */
 

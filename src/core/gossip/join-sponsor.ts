@@ -1,6 +1,6 @@
 /**
  * Helps (sponsors) nodes that join the cluster through this node, until they have connections of their own. Offers each
- * newcomer a different free subnet, and relays records between it and the cluster. Tells newcomers once all live nodes
+ * newcomer a different free subnet, and passes records between it and the cluster. Tells newcomers once all live nodes
  * have seen their subnet claims.
  */
 
@@ -17,14 +17,14 @@ import type { Timer } from '../step/timer.ts'
 import { buildDeltaMessages, buildDigestMessage } from './anti-entropy-messages.ts'
 
 /**
- * How long this node relays records for a joining peer. By then, the peer has had time to connect to other nodes
+ * How long this node passes records on for a joining peer. By then, the peer has had time to connect to other nodes
  * itself.
  */
-const relayDurationMs = 10_000
-/** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
-const relayIntervalMs = 20
+const sponsorshipDurationMs = 10_000
+/** Minimum interval between rounds of messages, so that a burst of updates is sent as one batch. */
+const batchIntervalMs = 20
 /**
- * Limit on the record updates queued for relaying to one peer. Updates beyond it reach the peer later, through
+ * Limit on the record updates queued for one peer. Updates beyond it reach the peer later, through
  * anti-entropy.
  */
 const queuedUpdatesMax = 2 * fullMeshNodeLimit
@@ -41,7 +41,7 @@ export class JoinSponsor {
   readonly #deps: JoinSponsorDeps
   readonly #timer: Timer
   /**
-   * The peers that are joining through this node, each with the time at which this node stops relaying updates for it.
+   * The peers that are joining through this node, each with the time at which this node stops sponsoring it.
    */
   readonly #newcomers = new Map<NodeId, Millis>()
   /**
@@ -56,7 +56,7 @@ export class JoinSponsor {
   /** The digest of our records when we last polled our peers. We do not poll again until the digest changes. */
   #lastPolledDigest = ''
   #lastAgreedDigest = ''
-  #lastRelayedAt: Millis = Number.NEGATIVE_INFINITY
+  #lastBatchAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: AgentContext, deps: JoinSponsorDeps) {
     this.#context = context
@@ -69,15 +69,15 @@ export class JoinSponsor {
   }
 
   /**
-   * Helps a peer to join if it is new to the cluster: starts relaying records for it, and offers it free subnets. If
+   * Helps a peer to join if it is new to the cluster: starts passing records on for it, and offers it free subnets. If
    * too many peers are already joining, this peer gets no help and must connect to other nodes by itself.
    */
   handleConnect(peer: NodeId): void {
     const context = this.#context
     const isNew = context.isInSync && !this.#deps.records.record(peer)
     if (!isNew || this.#newcomers.size >= fullMeshNodeLimit) return
-    this.#newcomers.set(peer, context.now + relayDurationMs)
-    this.#timer.dueIn(relayDurationMs)
+    this.#newcomers.set(peer, context.now + sponsorshipDurationMs)
+    this.#timer.dueIn(sponsorshipDurationMs)
     const subnets = this.#deps.claimant.findSubnetsToOffer(
       [...this.#offeredSubnets.values()].flat(),
     )
@@ -96,10 +96,10 @@ export class JoinSponsor {
     const { config, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offeredSubnets.delete(node)
-    // Stop relaying records for a new peer that already has a confirmed subnet. Such a peer is not joining, but comes
+    // Stop sponsoring a new peer that already has a confirmed subnet. Such a peer is not joining, but comes
     // from the other side of a network partition.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#stopSponsoring(node)
-    this.#timer.dueBy(Math.max(now, this.#lastRelayedAt + relayIntervalMs))
+    this.#timer.dueBy(Math.max(now, this.#lastBatchAt + batchIntervalMs))
     // Queue the changed record for the joining peers (`#newcomers`). If the record came from a joining peer and the
     // cluster is small, queue it for all peers. Our own record is left to gossip.
     if (node === config.self) return
@@ -131,7 +131,7 @@ export class JoinSponsor {
       ))
         this.#context.send(peer, { ...delta, isSponsored: true })
       this.#queuedUpdates.delete(peer)
-      this.#lastRelayedAt = now
+      this.#lastBatchAt = now
     }
     for (const [peer, until] of this.#newcomers) {
       if (until > now) this.#timer.dueBy(until)

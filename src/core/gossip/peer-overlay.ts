@@ -56,7 +56,7 @@ const pairHash = (a: NodeId, b: NodeId): number =>
 const closeUnneededDelayMs = 20_000
 /**
  * How long a joining node delays dialling its gossip neighbours, because handshakes are the most expensive part of a
- * join. During the delay, its sponsor (the peer that it joined through) relays records for it.
+ * join. During the delay, its sponsor (the peer that it joined through) passes records on for it.
  * - `quietMs`: dialling starts once the sponsor has been quiet for this long.
  * - `waitMsMax`: the longest delay for the nodes that this one watches. It is shorter than the failure detection time.
  * - `meshWaitMsMax`: the longest delay for the rest of a full mesh, which also waits for all claims to be confirmed.

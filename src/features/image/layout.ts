@@ -25,9 +25,9 @@ export const mountPointByVolume: ReadonlyMap<string, string> = new Map([
 ])
 
 export const defaultDockerSocket = '/run/docker.sock'
-/** Where dockerd looks for the IPAM driver `starling`. The relay listens here. */
+/** Where dockerd looks for the IPAM driver `starling`. The managed plugin listens here. */
 export const relaySocket = '/run/docker/plugins/starling.sock'
-/** Where the agent listens for the relay. The file's name tells the agent the name of its driver. */
+/** Where the agent listens for the managed plugin. The file's name tells the agent the name of its driver. */
 export const agentDriverSocket = '/run/starling/docker/starling.sock'
 export const supervisorStateFile = '/run/starling/supervisor'
 

@@ -1,4 +1,4 @@
-/* Fuzzes the relay's reading of HTTP requests, while no agent runs. */
+/* Fuzzes the managed plugin's reading of HTTP requests, while no agent runs. */
 
 #include "target.h"
 

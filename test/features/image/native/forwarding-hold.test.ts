@@ -1,4 +1,4 @@
-/** Starts the relay without an agent, and switches IPv6 forwarding on as dockerd and other programs do. */
+/** Starts the managed plugin without an agent, and switches IPv6 forwarding on as dockerd and other programs do. */
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -37,7 +37,7 @@ const cases = [
     steps: [`${ours.replace(switchOn, '')} ${theirs}`],
     forwards: true,
   },
-  { name: 'nothing happens before the relay stops', steps: [], forwards: false },
+  { name: 'nothing happens before the managed plugin stops', steps: [], forwards: false },
 ]
 
 for (const { name, steps, forwards } of cases)
@@ -57,7 +57,7 @@ for (const { name, steps, forwards } of cases)
         ['netns', 'exec', host.namespace, relayProgram, ...paths, '/proc/sys/net', 'starling0'],
         { stdio: 'inherit' },
       )
-      await until('the relay listens', () => existsSync(join(host.directory, 'own')))
+      await until('the managed plugin listens', () => existsSync(join(host.directory, 'own')))
       assert.match(await readTraces(), /blackhole/)
       for (const step of steps) {
         await sh(step)

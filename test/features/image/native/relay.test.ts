@@ -1,4 +1,4 @@
-/** Calls the relay as dockerd does, while a server in the agent's place comes and goes. */
+/** Calls the managed plugin as dockerd does, while a server in the agent's place comes and goes. */
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -31,7 +31,7 @@ function setUp(t: TestContext) {
       const own = join(directory, `${relays++}.sock`)
       const relay = spawn(relayProgram, [own, driver, agent, spool], { stdio: 'inherit' })
       t.after(() => relay.kill('SIGKILL'))
-      await until('the relay listens', () => existsSync(own))
+      await until('the managed plugin listens', () => existsSync(own))
       return async () => {
         relay.kill()
         await once(relay, 'exit')

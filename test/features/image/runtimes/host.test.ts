@@ -133,7 +133,7 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         await assertClosed()
       })
 
-      await t.test('reports a disabled relay, and the advice repairs it', async () => {
+      await t.test('reports a disabled managed plugin, and the advice repairs it', async () => {
         await host.sh('docker plugin disable $(docker plugin ls -q)')
         await host.sh(await adviceFor(host, 'check-failed', starling))
         await host.sh('docker restart api')

@@ -87,7 +87,7 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         assert.doesNotMatch(await host.sh(`starling up ${flags} --dry-run`), /warning|relay/)
       })
 
-      await t.test("the package's up removes a relay that was left behind", async () => {
+      await t.test("the package's up removes a managed plugin that was left behind", async () => {
         await host.sh(`${up} ${flags}; docker network rm starling; docker rm -f starling`)
         const { steps } = JSON.parse(await host.sh(`starling up ${flags} --json`))
         const printed = JSON.stringify(steps)
