@@ -39,7 +39,7 @@ test('hosts with only the image', (t) =>
       assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
     })
 
-    await t.test('start under Compose 5 without /run/netns, also after a reboot', async () => {
+    await t.test('start with Compose 5 without /run/netns, also after a reboot', async () => {
       await h1.sh('docker compose up -d')
       await h1.reboot()
       await h1.sh('test ! -e /run/netns')
@@ -51,7 +51,7 @@ test('hosts with only the image', (t) =>
 
     await runOnBothMachines(pair, prepareHostAsGuideDescribes)
 
-    await t.test('need no .env under Compose 5 and 1.29, and pass on what one says', async () => {
+    await t.test('need no .env with Compose 5 and 1.29, and pass on what one says', async () => {
       for (const compose of ['docker compose', 'docker-compose']) {
         const config = `${compose} run --rm -T starling config`
         await h2.sh(`rm -f .env; ${config}`)
