@@ -173,7 +173,7 @@ function formatDiscoveryState({ discovery }: StatusResponse): string {
 }
 
 const admissionDescriptions: ReadonlyMap<string, string> = new Map([
-  ['open', 'open: whoever connects may join (docs/guides/security.md)'],
+  ['open', 'open: whoever connects may join (docs/reference/admission.md)'],
   ['key', 'by the cluster key'],
   ['signed', "by the operator's certificates"],
 ])

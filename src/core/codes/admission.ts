@@ -34,7 +34,7 @@ export const admissionEventDefinitions = {
     describe: ({ addresses }) =>
       warningMessage(
         `anyone who reaches ${addresses.join(', ')} may join this cluster`,
-        "set clusterKeyFile or operatorKey on every node (docs/guides/security.md), or let --listen name only the LAN's address",
+        "set clusterKeyFile or operatorKey on every node (docs/reference/admission.md), or let --listen name only the LAN's address",
       ),
     check: '`starling config`',
   }),
