@@ -48,6 +48,11 @@ export class Random {
     return this.sample(items, items.length)
   }
 
+  /** `items` must not be empty. */
+  pick<T>(items: readonly T[]): T {
+    return items[this.below(items.length)] as T
+  }
+
   /** Returns up to `count` of the items in random order. */
   sample<T>(items: readonly T[], count: number): T[] {
     const rest = [...items]

@@ -105,6 +105,7 @@ export async function createProgram(
       "also remove the settings, the cluster's key and the node's identity",
     )
     .option('--rules-only', "remove only a stopped agent's firewall rules, and stay in the cluster")
+    .option('--print-journal', 'print how to undo each change without starling, and change nothing')
     .option('--dry-run', 'print what it would do, and change nothing')
     .option('--json', 'print JSON')
     .helpGroup('Agent:')

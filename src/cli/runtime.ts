@@ -5,6 +5,7 @@ import { delimiter, join } from 'node:path'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
+import type { Undo } from './changes/change.ts'
 import type { StepReporter } from './step-reporter.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
@@ -32,9 +33,13 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
 
 /**
  * The starling subcommand that sets a container runtime up to use starling, or the reason for skipping that runtime.
+ * The journal needs only what `findLeftovers` could miss later.
  */
 export type RuntimeSetupPlan =
-  | { readonly command: readonly string[] }
+  | {
+      readonly command: readonly string[]
+      readonly undo?: { readonly area: 'networks' | 'plugins'; readonly entries: readonly Undo[] }
+    }
   | { readonly skipped: string }
 
 export interface InstalledAgent<FeatureFields extends SettingFields = Record<never, never>> {
@@ -51,12 +56,10 @@ export interface RuntimeCleanupPlan {
   readonly attachedContainers?: readonly string[]
   /** A reason why `starling down` must refuse to proceed, other than the containers in `attachedContainers`. */
   readonly obstacle?: string | false
-  removeBeforeLeave?(steps: StepReporter): Promise<void>
-  /**
-   * Removes what starling set up in the container runtime. Called after the agent has exited, so that the agent cannot
-   * recreate any of it.
-   */
-  removeAfterAgentExit?(steps: StepReporter): Promise<void>
+  /** The networks whose removal needs a running agent. */
+  readonly networks?: readonly Undo[]
+  /** Returns the rest. Called after the agent has exited, so that the agent cannot recreate any of it. */
+  findPlugins?(steps: StepReporter): Promise<Undo[]>
 }
 
 /** The name of the network that `starling up` creates. */

@@ -1,8 +1,10 @@
 /** The interface through which commands start, restart and remove the agent, whether systemd or Docker runs it. */
 
+import type { Config } from '../config/derived.ts'
 import type { Environment } from '../config/environment.ts'
 import type { LoadedConfig } from '../config/source.ts'
 import { parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
+import type { Change, Undo } from './changes/change.ts'
 import type { StepAction, StepReporter } from './step-reporter.ts'
 
 export const defaultSettingsPath = '/etc/starling/starling.yaml'
@@ -21,13 +23,16 @@ export interface Service {
   readonly restartAction: StepAction
   /** Replaces an agent of another version with this version. */
   upgrade?(plan: ServicePlan, steps: StepReporter): Promise<void>
+  /** What the agent needs on the host before it starts with these settings. These three are as in `Area`. */
+  findMissing(config: Config): Promise<Change[]>
+  /** Includes what `start` has made. */
+  findMade(): Promise<Undo[]>
+  selectUnwanted?(made: readonly Undo[]): Promise<Undo[]>
   /** Starts the agent unless it is running, and makes it start at every boot. */
   start(plan: ServicePlan & { readonly isRunning: boolean }, steps: StepReporter): Promise<void>
   /** Resolves once the new agent has started or failed. */
   restart(): Promise<void>
   stop(): Promise<void>
-  /** Undoes `start`. Does nothing if that is done already. */
-  disable(steps: StepReporter): Promise<void>
   isActiveOrEnabled(): Promise<boolean>
   /** True if the agent has exited since `restart`, even if it is being started again. */
   hasFailed(): Promise<boolean>

@@ -30,11 +30,17 @@ const pastTense = {
 
 export type StepAction = readonly [verb: keyof typeof pastTense, object: string]
 
+export const isStepVerb = (word: string): word is StepAction[0] => Object.hasOwn(pastTense, word)
+
+/** Does a step's work. It calls `reportAs` if the result is not simply that the action was done. */
+export type StepWork = (reportAs: (text: string) => void) => Promise<unknown>
+
 export class StepReporter {
   readonly reported: Step[] = []
   /** The shell commands that have been printed for the operator to run. */
   readonly commands: string[] = []
   readonly isDryRun: boolean
+  readonly #performed = new Set<string>()
   readonly #isJson: boolean
 
   constructor(flags: readonly string[]) {
@@ -65,12 +71,18 @@ export class StepReporter {
   }
 
   /** Performs a step and prints it. In a dry run, only prints what would be done. */
-  async perform(
-    subject: string,
-    [verb, object]: StepAction,
-    action: () => Promise<unknown>,
-  ): Promise<void> {
-    if (!this.isDryRun) await action()
-    this.print(subject, `${this.isDryRun ? `would ${verb}` : pastTense[verb]} ${object}`)
+  async perform(subject: string, [verb, object]: StepAction, work: StepWork): Promise<void> {
+    let text = `${this.isDryRun ? `would ${verb}` : pastTense[verb]} ${object}`
+    if (!this.isDryRun)
+      await work((result) => {
+        text = result
+      })
+    this.#performed.add(object)
+    this.print(subject, text)
+  }
+
+  /** True if a step has had this object, such as a command, or if it has been printed for the operator to run. */
+  hasHandled(object: string): boolean {
+    return this.#performed.has(object) || this.commands.includes(object)
   }
 }

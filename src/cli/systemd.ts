@@ -2,7 +2,7 @@
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { appendFile, mkdir, rm, rmdir } from 'node:fs/promises'
+import { appendFile, mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { parseEnv, promisify } from 'node:util'
 import { readFileAsHostFact, readProgramOutput } from '../adapters/doctor/fact.ts'
@@ -12,6 +12,7 @@ import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import type { Environment } from '../config/environment.ts'
 import { configFileEnvVarName } from '../config/names.ts'
 import { errorMessageOf } from '../ports/errors.ts'
+import { type Change, removalOfFiles, type Undo } from './changes/change.ts'
 import { lastErrorIn, type OperatorCommands, type Service } from './service.ts'
 import { CommandError, wrapWriteErrors } from './session.ts'
 
@@ -40,6 +41,16 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
     shell: commandsOnHost,
     canRunHostPrograms: true,
     restartAction: ['run', commandsOnHost.restart],
+    findMissing: async () =>
+      (await usesLegacyIptables()) && !existsSync(dropInPath) ? [legacyIptablesDropIn] : [],
+    findMade: async () => [
+      ...((await isActiveOrEnabled()) ? [disabling] : []),
+      ...(existsSync(dropInPath) ? [removalOfDropIn] : []),
+    ],
+    async selectUnwanted(made) {
+      const dropIns = made.filter(({ id }) => id === removalOfDropIn.id)
+      return dropIns.length > 0 && (await usesLegacyIptables()) ? [] : dropIns
+    },
     async start({ path, isRunning }, steps) {
       if (path && !environment[configFileEnvVarName])
         await steps.perform(
@@ -50,8 +61,6 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
               appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${path}\n`),
             ),
         )
-      if ((await usesLegacyIptables()) && !existsSync(legacyIptablesDropIn.path))
-        await steps.perform('service', ['write', legacyIptablesDropIn.path], allowLegacyIptables)
       if (!isRunning || (!isServiceStartedAtBoot() && (await isActiveOrEnabled())))
         await steps.perform('service', ['run', startCommand.join(' ')], () =>
           runServiceCommand(startCommand, 'start'),
@@ -59,32 +68,45 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
     },
     restart: () => runServiceCommand(restartCommand, 'restart'),
     stop: () => runServiceCommand(['systemctl', 'stop', 'starling'], 'stop'),
-    async disable(steps) {
-      if (await isActiveOrEnabled())
-        await steps.perform('service', ['disable', 'starling.service'], () =>
-          runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
-        )
-      if (existsSync(legacyIptablesDropIn.path))
-        await steps.perform(
-          'service',
-          ['remove', legacyIptablesDropIn.path],
-          removeLegacyIptablesDropIn,
-        )
-    },
     isActiveOrEnabled,
     hasFailed,
     readLastError,
   }
 }
 
-const legacyIptablesDropIn = {
-  path: '/etc/systemd/system/starling.service.d/iptables-legacy.conf',
-  text: `# Written by starling up. iptables-legacy needs a raw socket, and the lock that it shares with other programs.
+const disabling: Undo = {
+  id: 'starling.service',
+  subject: 'service',
+  action: ['disable', 'starling.service'],
+  run: () => runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
+}
+
+const dropInPath = '/etc/systemd/system/starling.service.d/iptables-legacy.conf'
+
+const dropInText = `# Written by starling up. iptables-legacy needs a raw socket, and the lock that it shares with other programs.
 [Service]
 CapabilityBoundingSet=CAP_NET_RAW
 ExecStartPre=+/bin/touch /run/xtables.lock
 ReadWritePaths=-/run/xtables.lock
-`,
+`
+
+const removalOfDropIn: Undo = {
+  ...removalOfFiles('service', [dropInPath]),
+  // The directory stays if it has drop-ins of the operator.
+  command: `rm ${dropInPath} && { rmdir ${dirname(dropInPath)}; systemctl daemon-reload; }`,
+}
+
+const legacyIptablesDropIn: Change = {
+  subject: 'service',
+  action: ['write', dropInPath],
+  undo: [removalOfDropIn],
+  async run() {
+    await wrapWriteErrors(dropInPath, async () => {
+      await mkdir(dirname(dropInPath), { recursive: true })
+      await replaceFileAtomically(dropInPath, dropInText, 0o644)
+    })
+    await reloadSystemdAndRestartService()
+  },
 }
 
 async function usesLegacyIptables(): Promise<boolean> {
@@ -93,23 +115,6 @@ async function usesLegacyIptables(): Promise<boolean> {
     (version.isKnown && !version.value.includes('nf_tables')) ||
     (await listLegacyIptablesTables()) !== ''
   )
-}
-
-async function allowLegacyIptables(): Promise<void> {
-  const { path, text } = legacyIptablesDropIn
-  await wrapWriteErrors(path, async () => {
-    await mkdir(dirname(path), { recursive: true })
-    await replaceFileAtomically(path, text, 0o644)
-  })
-  await reloadSystemdAndRestartService()
-}
-
-async function removeLegacyIptablesDropIn(): Promise<void> {
-  const { path } = legacyIptablesDropIn
-  await wrapWriteErrors(path, () => rm(path))
-  // The directory stays if it has drop-ins of the operator.
-  await rmdir(dirname(path)).catch(() => undefined)
-  await runServiceCommand(['systemctl', 'daemon-reload'], 'load')
 }
 
 async function readEnvironment({

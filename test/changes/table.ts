@@ -26,6 +26,7 @@ const firewall = [
   'e2e/{firewall,forward-dropped,forward-policy,open-forward}',
   'e2e/drawn-firewalls/*',
   'runtimes/{closed-*,firewalls,forward-policy,legacy-iptables,plain-firewalls}',
+  'runtimes/host-changes/*',
   '**/allow-from',
 ]
 const ownTables = [
@@ -38,6 +39,7 @@ const installation = [
   'deploy/{debian,tarball}',
   'e2e/down',
   'runtimes/{forward-policy,getting-started,plain-firewalls,set-and-key-rotation,up}',
+  'runtimes/host-changes/*',
   'features/image/runtimes/cluster',
 ]
 const output = ['cli/docs', 'e2e/{manual,problems}', 'runtimes/getting-started']
@@ -57,7 +59,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/features/docker/**', ['runtimes/{existing-workloads,up}', '**/runtimes/projects']],
   ['src/features/{docker,names}/**', ['features/compose/runtimes/{lifecycle,second-day}']],
   ['src/features/docker/**', ['features/*labels*/**/*']],
-  ['src/features/image/**', ['image/*']],
+  ['src/features/image/**', ['image/*', 'runtimes/host-changes/sequences']],
   ['src/features/kubernetes/**', ['features/policy/e2e/{nodes,pods}']],
   ['src/features/names/**', ['e2e/released']],
   ['src/features/{names,services}/**', ['runtimes/{existing-workloads,up}']],
@@ -96,10 +98,11 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
 
   ['src/api/**', ['api/*', 'features/stellar/**/*', 'runtimes/grpcurl', ...output]],
   ['src/cli/**', ['cli/**/*', 'e2e/{explain,manual}']],
-  ['src/cli/{up,set,down}/**', installation],
-  ['src/cli/{*service,*forwarding,kernel-setup,runtime,settings-file,systemd}.ts', installation],
-  ['src/cli/down/**', ['features/*/e2e/removal', 'e2e/forward-policy']],
-  ['src/cli/firewall/**', ['runtimes/*firewalls']],
+  ['src/cli/{up,set,down,changes}/**', installation],
+  ['src/cli/{*service,*forwarding,runtime,settings-file,systemd}.ts', installation],
+  ['src/cli/{down/*,changes/agent-traces.ts}', ['features/*/e2e/removal', 'e2e/forward-policy']],
+  ['src/cli/changes/firewall*', ['runtimes/*firewalls']],
+  ['src/cli/systemd.ts', ['runtimes/legacy-iptables']],
   ['src/config/**', ['e2e/{misconfigured,pools}', 'runtimes/up', ...output]],
   ['src/daemon/**', [...smoke, 'e2e/{agent-*,misconfigured,problems,restore}', '**/discover']],
   ['src/messages/**', output],
@@ -119,7 +122,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/**/{config/edit,settings-rollout}.ts', ['runtimes/set-and-key-rotation']],
   ['src/**/{doctor/firewall,classify-forwarded}.ts', ['e2e/drawn-firewalls/*']],
   ['src/**/nftables-listener.ts', ['adapters/firewall/*']],
-  ['src/**/{bridge-netfilter,kernel-setup,next-boot*}.ts', ['e2e/release/bridge-netfilter']],
+  ['src/**/{bridge-netfilter,kernel-module,next-boot*}.ts', ['e2e/release/bridge-netfilter']],
   ['src/**/*modules.ts', missingModules],
 
   ['native/*', ['**/native/**/*', 'features/{cni,podman}/**/*', 'image/*']],

@@ -1,34 +1,33 @@
 /**
- * Implements `starling down`, which undoes `starling up`. Each step first checks whether it is still needed, so the
+ * Implements `starling down`, which undoes the journal. Each step first checks whether it is still needed, so the
  * command is safe to repeat.
  */
 
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
+import { isStarlingBridgeName } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
+import { findRulesAndTunnel, hasLink, listLinks } from '../changes/agent-traces.ts'
+import type { Host } from '../changes/area.ts'
+import { type AreaName, areaNames } from '../changes/change.ts'
+import { HostChanges } from '../changes/host-changes.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
-import { closeOpenedFirewallRules } from '../firewall/opened-rules.ts'
-import { restoreKernel } from '../kernel-setup.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
-import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import {
-  listInterfacesOnOwnBridge,
-  removeKernelState,
-  removeRulesAndTunnel,
-  usesStarlingBridge,
-} from './kernel.ts'
+import { findInstallation, type Installation } from './installation.ts'
 import { leaveCluster, withAgentRunning } from './leave-cluster.ts'
+import { findUndos, formatCompleteJournal, type Teardown } from './teardown.ts'
 
-const commandFlags = ['--json', '--dry-run', '--delete-settings', '--rules-only']
+const commandFlags = ['--json', '--dry-run', '--delete-settings', '--rules-only', '--print-journal']
 
 export async function downCommand(args: readonly string[], features: CliFeatures): Promise<number> {
-  const steps = new StepReporter(args)
+  const printsJournal = args.includes('--print-journal')
+  const steps = new StepReporter(printsJournal ? ['--dry-run', '--json'] : args)
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
   const isRulesOnly = args.includes('--rules-only')
@@ -40,10 +39,17 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     commandFlags,
     await findService(features),
   )
-  if (isRulesOnly) await removeOnlyRules(installation, features, steps)
+  const { service, isMainAgent } = installation
+  const host: Host = { loaded: installation, features, service, mayOpenFirewall: false, steps }
+  const teardown = { installation, host, changes: HostChanges.of(host, { isMainAgent }) }
+  if (printsJournal) {
+    process.stdout.write(await formatCompleteJournal(teardown))
+    return exitCode.success
+  }
+  if (isRulesOnly) await removeOnlyRules(teardown)
   else {
-    await takeDown(installation, features, steps)
-    if (args.includes('--delete-settings')) await removeSettings(installation, steps)
+    await takeDown(teardown)
+    if (args.includes('--delete-settings')) await undoAreas(teardown, [], ['settings'])
     else if (installation.path)
       steps.print(
         'settings',
@@ -58,17 +64,18 @@ export async function downCommand(args: readonly string[], features: CliFeatures
   return exitCode.success
 }
 
-async function removeOnlyRules(
-  { config, status }: Installation,
-  features: CliFeatures,
-  steps: StepReporter,
-): Promise<void> {
+async function removeOnlyRules({
+  installation: { status },
+  host,
+  changes,
+}: Teardown): Promise<void> {
+  const { steps } = host
   if (status)
     throw new CommandError(
       'already-running',
       'nothing was changed, because the agent would restore its rules: stop it first',
     )
-  await removeRulesAndTunnel(config, listOwnNftTables(features), steps)
+  if (!(await changes.journal.undo('agent', await findRulesAndTunnel(host)))) throw incomplete()
   if (steps.reported.length === 0) steps.print('firewall', 'starling has no rules on this host')
   else
     steps.print(
@@ -77,24 +84,22 @@ async function removeOnlyRules(
     )
 }
 
-async function takeDown(
-  installation: Installation,
-  features: CliFeatures,
-  steps: StepReporter,
-): Promise<void> {
+async function takeDown(teardown: Teardown): Promise<void> {
+  const { installation, host } = teardown
+  const { features, steps } = host
   const leftovers: RuntimeCleanupPlan[] = []
   for (const runtime of await loadContainerRuntimes(features))
     leftovers.push(await runtime.findLeftovers(installation))
   await assertNetworkNotInUse(installation, leftovers)
   await withAgentRunning(installation, steps, async () => {
-    for (const each of leftovers) await each.removeBeforeLeave?.(steps)
+    await undoAreas(teardown, leftovers, ['networks'])
     await leaveCluster(installation, steps)
   })
-  await installation.service?.disable(steps)
-  for (const each of leftovers) await each.removeAfterAgentExit?.(steps)
-  await removeKernelState(installation.config, listOwnNftTables(features), steps)
-  await restoreKernel(installation, steps)
-  await closeOpenedFirewallRules(installation.config, steps)
+  const rest = areaNames.filter((name) => name !== 'networks' && name !== 'settings')
+  await undoAreas(teardown, leftovers, rest)
+  const { bridge } = installation.config
+  if (!isStarlingBridgeName(bridge) && (await hasLink(bridge)))
+    steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
   // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
   // forwarding on, because another program may rely on it.
   const unrestrictedFamilies =
@@ -108,6 +113,25 @@ async function takeDown(
     )
 }
 
+async function undoAreas(
+  teardown: Teardown,
+  leftovers: readonly RuntimeCleanupPlan[],
+  names: readonly AreaName[],
+): Promise<void> {
+  const results: boolean[] = []
+  for (const name of names)
+    results.push(
+      await teardown.changes.journal.undo(name, await findUndos(teardown, leftovers, name)),
+    )
+  if (results.includes(false)) throw incomplete()
+}
+
+const incomplete = (): CommandError =>
+  new CommandError(
+    'not-removed',
+    'not everything was undone: fix what the warnings name, and run the command again',
+  )
+
 async function assertNetworkNotInUse(
   { config, status }: Installation,
   leftovers: readonly RuntimeCleanupPlan[],
@@ -116,12 +140,15 @@ async function assertNetworkNotInUse(
   const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
     throw inUse(`containers use starling's network: remove ${formatShortList(users)} first`)
-  const ports = await listInterfacesOnOwnBridge(config)
+  // A bridge of the operator may have interfaces that are not containers'.
+  const isOwnBridge = isStarlingBridgeName(config.bridge)
+  const links = isOwnBridge ? await listLinks() : []
+  const ports = links.flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
   if (ports.length > 0)
     throw inUse(
       `${config.bridge} still has ${formatShortList(ports)}: stop those containers first (starling ip list)`,
     )
-  if (!usesStarlingBridge(config) && status?.subnets.some(({ used }) => used > 0))
+  if (!isOwnBridge && status?.subnets.some(({ used }) => used > 0))
     throw inUse('containers have addresses: stop them, or release those (starling ip list)')
   for (const { obstacle } of leftovers) if (obstacle) throw inUse(obstacle)
 }

@@ -1,29 +1,20 @@
-/** Finds the settings of the agent that is installed on this host, and deletes them on request. */
+/** Finds the settings of the agent that is installed on this host. */
 
 import { existsSync } from 'node:fs'
-import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
-import { basename, dirname, join, resolve } from 'node:path'
-import { isContainerListFile, isStateFile } from '../../adapters/store/state-files.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
-import { enforcedSettingsFileOf } from '../../config/enforced-settings.ts'
 import type { Environment } from '../../config/environment.ts'
-import { readKeyListFile } from '../../config/file.ts'
 import { parseSettingsFromFlags } from '../../config/flags.ts'
-import { keyChangesFilesOf } from '../../config/key-changes.ts'
 import { configFileEnvVarName, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
-import { formatConfigProblem } from '../../config/source.ts'
-import { errorCodeOf } from '../../ports/errors.ts'
+import { formatConfigProblem, type LoadedConfig } from '../../config/source.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
 import { defaultSettingsPath, type Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
-import { temporaryFilePathOf } from '../settings-file.ts'
-import type { StepReporter } from '../step-reporter.ts'
 
-export interface Installation extends InstalledAgent {
+export interface Installation extends InstalledAgent, Pick<LoadedConfig, 'settings'> {
   /** The flags and environment variables with which to start the agent. */
   readonly args: readonly string[]
   readonly env: Environment
@@ -43,9 +34,9 @@ export async function findInstallation(
   commandFlags: readonly string[],
   service: Service | undefined,
 ): Promise<Installation> {
-  const load = (words: readonly string[], given: Environment): Config => {
+  const load = (words: readonly string[], given: Environment): LoadedConfig => {
     const loaded = loadConfig({ schema, args: words, env: given, commandFlags })
-    if (loaded.ok) return loaded.config
+    if (loaded.ok) return loaded
     throw new CommandError('usage', loaded.problems.map(formatConfigProblem).join('. '))
   }
   const settingsOf = (words: readonly string[], variables: Environment, defaultPath = '') => {
@@ -54,7 +45,8 @@ export async function findInstallation(
       normalizeEnvironment(variables)[configFileEnvVarName]
     const path = [named || defaultPath].find((each) => existsSync(each))
     const env = { ...variables, [configFileEnvVarName]: path ?? '' }
-    return { config: load(words, env), args, env, path }
+    const { config, settings } = load(words, env)
+    return { config, settings, args, env, path }
   }
   // Fail if STARLING_CONFIG names a missing file; `load` is called only to throw that error. Falling back to the
   // default settings could take down the wrong agent.
@@ -91,7 +83,9 @@ export async function findInstallation(
     const [value] = settings.find((each) => each.key === key)?.values ?? []
     return value === undefined ? [] : `${flagNameOf(key)}=${value}`
   })
-  const running = Object.entries(load(words, {})).filter(([key]) => locationKeys.includes(key))
+  const running = Object.entries(load(words, {}).config).filter(([key]) =>
+    locationKeys.includes(key),
+  )
   return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
 }
 
@@ -108,97 +102,4 @@ function assertNoSharedResources(additionalAgent: Config, mainAgent: Config): vo
     'usage',
     `nothing was changed, because no agent answers on ${additionalAgent.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagNameOf).join(', ')}, or leave out --socket`,
   )
-}
-
-export async function removeSettings(
-  { config, path, isMainAgent, service }: Installation,
-  steps: StepReporter,
-): Promise<void> {
-  const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
-  const key = join(dirname(path ?? ''), 'cluster.key')
-  // Outside /etc/starling, a `cluster.key` may belong to another program, so delete it only if the settings refer to
-  // it.
-  const isOwnKey =
-    resolve(dirname(key)) === dirname(defaultSettingsPath)
-      ? isMainAgent || !existsSync(defaultSettingsPath)
-      : clusterKeyFile === resolve(key)
-  // If the cluster key was ever rotated, the key file now holds a key that starling generated. In that case delete the
-  // file, even if the operator created it.
-  const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
-  const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
-  const written = [
-    ...(path ? [path, enforcedSettingsFileOf(path)] : []),
-    ...[...ownKeys].flatMap((each) => [each, ...keyChangesFilesOf(each)]),
-  ]
-    .flatMap((each) => [each, temporaryFilePathOf(each)])
-    .filter(existsSync)
-  const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
-  const others = [
-    ...new Set([
-      ...named,
-      ...(isMainAgent ? await findKeyFiles(dirname(defaultSettingsPath)) : []),
-    ]),
-  ].filter((each) => existsSync(each) && !written.includes(each))
-  const state = await findStateFiles(stateDir)
-  const environmentFile = service?.environmentFile ?? ''
-  const variables = existsSync(environmentFile) ? await readFile(environmentFile, 'utf8') : ''
-  const remainingVariables = variables.replace(/^\s*STARLING_.*\n?/gm, '')
-  const remove = (what: string, act: () => Promise<void>) =>
-    steps.perform('settings', ['remove', what], () =>
-      act().catch((thrown) => {
-        throw new CommandError(
-          'not-removed',
-          `cannot remove ${what} (${errorCodeOf(thrown)}): check its disk`,
-        )
-      }),
-    )
-  if (state.length > 0) await remove(`the node's state in ${stateDir}`, () => removeFiles(state))
-  if (remainingVariables !== variables)
-    await remove(`the variables in ${environmentFile}`, () =>
-      writeFile(environmentFile, remainingVariables),
-    )
-  if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
-  if (others.length > 0)
-    steps.print('warning', `kept keys that starling did not write: ${others.join(', ')}`)
-}
-
-/**
- * Returns the paths that the agent created in the state directory: its state files and its `lists` subdirectory. A
- * plain file named `lists` is not the agent's, and is skipped.
- */
-async function findStateFiles(directory: string): Promise<string[]> {
-  const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
-  return entries
-    .filter((entry) => (entry.name === 'lists' ? entry.isDirectory() : isStateFile(entry.name)))
-    .map(({ name }) => join(directory, name))
-}
-
-/** Finds all key files in a directory. A manual key change can leave files behind that no setting refers to. */
-async function findKeyFiles(directory: string): Promise<string[]> {
-  const entries = await readdir(directory, { withFileTypes: true }).catch(() => [])
-  return entries
-    .filter((entry) => entry.isFile())
-    .map(({ name }) => join(directory, name))
-    .filter((file) => {
-      const keys = readKeyListFile(file, file)
-      return !('mend' in keys) && keys.length > 0
-    })
-}
-
-/** Removes the files, and then their directory if it is named `starling` and is empty. */
-async function removeFiles(paths: readonly string[]): Promise<void> {
-  for (const path of paths)
-    await (basename(path) === 'lists' ? removeContainerListFiles(path) : rm(path))
-  const directory = dirname(paths[0] ?? '')
-  if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
-}
-
-/**
- * Removes the files in which the agent stores the nodes' lists of containers. Also removes `directory`, unless it
- * contains other files.
- */
-async function removeContainerListFiles(directory: string): Promise<void> {
-  const names = await readdir(directory)
-  for (const name of names.filter(isContainerListFile)) await rm(join(directory, name))
-  if (names.every(isContainerListFile)) await rmdir(directory)
 }

@@ -6,56 +6,53 @@ import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredState } from '../../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { Config } from '../../config/derived.ts'
+import { isStarlingBridgeName } from '../../core/text/device-names.ts'
 import { pollUntil } from '../../ports/clock.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { CommandError, fetchStatus, mutatingCallTimeoutMs, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
 import type { Installation } from './installation.ts'
-import { usesStarlingBridge } from './kernel.ts'
 
 /** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
 const agentPollingOptions = { everyMs: 100, withinMs: 20_000 }
 
-/**
- * Runs the callback `task`. If the host is a cluster member but no agent is running, a temporary agent runs until the
- * callback finishes.
- */
+/** If the host is a cluster member but no agent is running, a temporary agent runs until `task` finishes. */
 export async function withAgentRunning(
   { config, args, env, service, status }: Installation,
   steps: StepReporter,
   task: () => Promise<void>,
 ): Promise<void> {
-  if (status || steps.isDryRun || !(await isClusterMember(config))) return task()
-  // Stop the service first. It may be about to restart, and would then clash with the temporary agent.
-  await service?.stop()
-  const words = [process.argv[1] ?? '', 'agent', ...args]
-  const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
-  const ended = once(agent, 'exit')
-  try {
+  if (status || !(await isClusterMember(config))) return task()
+  await using cleanup = new AsyncDisposableStack()
+  await steps.perform('service', ['start', 'the agent, to leave the cluster'], async () => {
+    // Stop the service first. It may be about to restart, and would then clash with the temporary agent.
+    await service?.stop()
+    const words = [process.argv[1] ?? '', 'agent', ...args]
+    const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
+    const ended = once(agent, 'exit')
+    cleanup.defer(async () => {
+      agent.kill()
+      await ended
+    })
     await pollUntil(
       systemClock,
       async () => agent.exitCode !== null || (await isAgentResponding(config)),
       agentPollingOptions,
     )
-    await task()
-  } finally {
-    agent.kill()
-    await ended
-  }
+  })
+  await task()
 }
 
 export async function leaveCluster({ config }: Installation, steps: StepReporter): Promise<void> {
-  const warnUnconfirmed = (node: string) =>
-    steps.print('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
-  const status = await withApiClient(config.socket, fetchStatus)
-  if (status instanceof ApiError) {
-    if (!(await isClusterMember(config))) return
-    if (steps.isDryRun)
-      return steps.print('cluster', 'would start the agent, and leave the cluster')
-    return warnUnconfirmed(await readNodeIdOrName(config))
-  }
-  let isUnconfirmed = false
-  await steps.perform('cluster', ['leave', 'the cluster'], async () => {
+  if (!(await isAgentResponding(config)) && !(await isClusterMember(config))) return
+  let unconfirmedNode: string | undefined
+  await steps.perform('cluster', ['leave', 'the cluster'], async (reportAs) => {
+    const status = await withApiClient(config.socket, fetchStatus)
+    if (status instanceof ApiError) {
+      unconfirmedNode = await readNodeIdOrName(config)
+      return reportAs('could not leave the cluster, because the agent does not answer')
+    }
+    let isUnconfirmed = false
     const outcome = await withApiClient(config.socket, async (agent) => {
       const hasPeer = async () => {
         const { nodes, peersConnected, phase } = await fetchStatus(agent)
@@ -67,7 +64,7 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
       // own: an earlier check found no containers on it, so any remaining leases are stale.
       const leaveResponse = await agent.call(
         'Leave',
-        { force: usesStarlingBridge(config) },
+        { force: isStarlingBridgeName(config.bridge) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
       // `unconfirmed` means that no peer acknowledged the departure. Use `||=`, because older agents always leave it
@@ -81,9 +78,19 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
       async () => !(await isAgentResponding(config)),
       agentPollingOptions,
     )
+    if (isUnconfirmed) unconfirmedNode = status.node
   })
-  if (isUnconfirmed) warnUnconfirmed(status.node)
+  if (unconfirmedNode)
+    steps.print('warning', `no other host confirmed it: ${adviceToEvict(unconfirmedNode)}`)
 }
+
+const adviceToEvict = (node: string): string => `run starling evict ${node} on one of them`
+
+/** Says what the operator must do for a host that goes without leaving. Undefined unless the host is in a cluster. */
+export const adviseInsteadOfLeaving = async (config: Config): Promise<string | undefined> =>
+  (await isClusterMember(config))
+    ? `the other hosts still route to this one: ${adviceToEvict(await readNodeIdOrName(config))}`
+    : undefined
 
 /**
  * Returns this node's id. If the identity file cannot be read, falls back to the node's name, which may not be unique.

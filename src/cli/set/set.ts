@@ -9,11 +9,10 @@ import { parsePrefix } from '../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../core/text/format-list.ts'
 import { summarizeStatus } from '../../messages/status/summary.ts'
 import { CodedError } from '../../ports/errors.ts'
-import type { StatusResponse } from '../../wire/proto/starling.ts'
-import { loadContainerRuntimes } from '../feature.ts'
+import type { Host } from '../changes/area.ts'
+import { HostChanges } from '../changes/host-changes.ts'
+import { findRuntimes, setUpContainerRuntimes } from '../changes/runtimes.ts'
 import { shellOf } from '../find-service.ts'
-import { adviseOnFirewall } from '../firewall/advice.ts'
-import { prepareKernel, restoreKernel, restoreKernelUnlessNeeded } from '../kernel-setup.ts'
 import type { Service } from '../service.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
@@ -23,8 +22,12 @@ import {
   withSettingsLock,
 } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
-import { isNetworkUp, pollStatusUntilNetworkIsUp, printNetworkStatus } from '../up/running-agent.ts'
-import { type DetectedRuntime, setUpContainerRuntimes } from '../up/runtimes.ts'
+import {
+  isNetworkUp,
+  pollStatusUntilNetworkIsUp,
+  printNetworkStatus,
+  waitUntilAgentAnswers,
+} from '../up/running-agent.ts'
 import { parseSettingEdits, planSettingEdits, type SettingsChangePlan } from './plan.ts'
 
 export interface SetCommandOptions extends CommonOptions {
@@ -67,10 +70,21 @@ async function applyEditsAndRestart(
   const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
   const plan = await planSettingEdits(file, edits)
   await assertPoolsCoverUsedSubnets(plan, options.socket)
-  const host = { service: file.service, loaded: plan, features: options.features }
+  const { features } = options
+  const service = (await file.service?.isActiveOrEnabled()) ? file.service : undefined
+  const host: Host = {
+    loaded: plan,
+    features,
+    service,
+    mayOpenFirewall: options.openFirewall === true,
+    steps,
+  }
+  const changes = HostChanges.forSettingsAt(file.path, host)
+  const former = changesForPresentSettings(file, host)
   // A file that neither a service nor an agent reads may be meant for another host.
   const isFileInUse = file.service !== undefined || file.runningAgentSettings !== undefined
-  const hasChangedKernel = isFileInUse && (await prepareKernel(host, steps))
+  if (isFileInUse) await changes.prepareKernel()
+  await former?.recordPresentState()
   const { newContents } = plan
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
   if (newContents === undefined)
@@ -81,44 +95,56 @@ async function applyEditsAndRestart(
     )
   for (const warning of [...plan.warnings, ...warningsOfSwitches(plan, [...edits.keys()])])
     steps.print('warning', warning)
-  await adviseOnFirewall({ ...host, mayOpen: options.openFirewall === true }, steps)
+  await changes.prepareStart()
 
-  const service = (await file.service?.isActiveOrEnabled()) ? file.service : undefined
   const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)
   if (!isCurrent && !service) {
     const fix = file.runningAgentSettings
       ? 'restart the agent, then run this command again'
       : 'no agent runs; the next start takes the settings'
     steps.print('service', fix)
-    if (isFileInUse && !file.runningAgentSettings) await restoreKernelUnlessNeeded(host, steps)
+    if (isFileInUse && !file.runningAgentSettings) await changes.undoUnwanted()
     return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   }
-  const wait = () =>
-    pollStatusUntilNetworkIsUp(plan.config.socket, options.timeout * 1_000, {
-      features: options.features,
-      logCommand: shellOf(service).log,
-      hasFailed: service?.hasFailed,
-    })
-  let status: StatusResponse | undefined
-  try {
-    if (isCurrent) steps.print('service', 'the agent already runs with these settings')
-    else if (service) await steps.perform('service', service.restartAction, service.restart)
-    if (!steps.isDryRun) status = await wait()
-  } catch (thrown) {
+  const polling = { features, logCommand: shellOf(service).log, hasFailed: service?.hasFailed }
+  const { socket } = plan.config
+  const timeoutMs = options.timeout * 1_000
+  const orRollBack = async (thrown: unknown): Promise<never> => {
     if (!(thrown instanceof CodedError) || !service || newContents === undefined) throw thrown
-    const failure = await rollBackSettings(file, plan, service)
-    if (hasChangedKernel) await restoreKernel({ config: plan.config, service }, steps)
-    throw failure
+    throw await rollBackSettings({ file, plan, service, former })
   }
-  await restoreKernelUnlessNeeded(host, steps)
+  if (isCurrent) steps.print('service', 'the agent already runs with these settings')
+  else if (service)
+    await steps
+      .perform('service', service.restartAction, async () => {
+        await service.restart()
+        await waitUntilAgentAnswers(socket, timeoutMs, polling)
+      })
+      .catch(orRollBack)
+  // Not earlier, because a rollback would need the old ports. Not later, because an old device may be in the way.
+  await changes.undoUnwanted()
+  const status = steps.isDryRun
+    ? undefined
+    : await pollStatusUntilNetworkIsUp(socket, timeoutMs, polling).catch(orRollBack)
   if (status) printNetworkStatus(status, steps)
-  const code = await setUpContainerRuntimes(await findOutdatedRuntimes(plan, options), plan, steps)
+  const runtimes = await findRuntimes(plan.config, features, 'planUpdate')
+  const code = await setUpContainerRuntimes(runtimes, host, changes.journal)
   if (status && !isNetworkUp(status))
     throw new CommandError(
       'not-up',
       `the agent runs with the new settings, but its network does not work (${summarizeStatus(status).text}): fix what starling status names, or set the former values`,
     )
   return { code, needsRestart: false }
+}
+
+/** Undefined if the file is invalid, and the edits repair it. */
+function changesForPresentSettings(file: SettingsFile, host: Host): HostChanges | undefined {
+  try {
+    return HostChanges.forSettingsAt(file.path, { ...host, loaded: file.load() })
+  } catch (thrown) {
+    if (thrown instanceof CommandError) return undefined
+    throw thrown
+  }
 }
 
 function assignmentText(
@@ -168,33 +194,33 @@ async function assertPoolsCoverUsedSubnets(
   }
 }
 
-/** Restores the previous settings file and restarts the agent. Returns an error that describes the rollback. */
-async function rollBackSettings(
-  { path }: SettingsFile,
-  { currentContents }: SettingsChangePlan,
-  service: Service,
-): Promise<CommandError> {
+interface Rollback {
+  readonly file: SettingsFile
+  readonly plan: SettingsChangePlan
+  readonly service: Service
+  readonly former: HostChanges | undefined
+}
+
+/** Returns the host to its former settings, and restarts the agent. Returns an error that describes the rollback. */
+async function rollBackSettings({
+  file: { path },
+  plan,
+  service,
+  former,
+}: Rollback): Promise<CommandError> {
   const cause = await service.readLastError()
-  await replaceFileKeepingPermissions(path, currentContents)
-  const hasRecovered = await service.restart().then(
-    async () => !(await service.hasFailed()),
-    () => false,
-  )
+  await replaceFileKeepingPermissions(path, plan.currentContents)
+  const restart = async () => {
+    await former?.prepareKernel()
+    await former?.prepareStart()
+    await service.restart()
+    return !(await service.hasFailed())
+  }
+  const hasRecovered = await restart().catch(() => false)
+  await former?.undoUnwanted()
   const outcome = hasRecovered ? 'and the agent runs again' : 'but the agent fails with that too'
   return new CommandError(
     'service-failed',
     `the agent did not come back${cause && ` (${cause})`}, so ${path} was restored, ${outcome}: see ${service.shell.log}`,
   )
-}
-
-async function findOutdatedRuntimes(
-  { config }: SettingsChangePlan,
-  { features }: CommonOptions,
-): Promise<DetectedRuntime[]> {
-  const found: DetectedRuntime[] = []
-  for (const runtime of config.bridge === '' ? [] : await loadContainerRuntimes(features)) {
-    const updatePlan = await runtime.planUpdate?.(config)
-    if (updatePlan) found.push({ ...updatePlan, runtime })
-  }
-  return found
 }

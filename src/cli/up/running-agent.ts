@@ -83,23 +83,27 @@ export interface PollingContext {
  * problem makes further waiting pointless. Throws if the agent is still unreachable at the timeout, or when `hasFailed`
  * returns true.
  */
-export async function pollStatusUntilNetworkIsUp(
-  socket: string,
-  timeoutMs: number,
-  { features, logCommand, hasFailed }: PollingContext,
-): Promise<StatusResponse> {
-  const protos = await loadFeatureProtos(features)
-  const until = performance.now() + timeoutMs
-  for (; ; await sleep(200)) {
-    const status = await withApiClient(socket, fetchStatus, protos)
-    const hasTimedOut = performance.now() >= until
-    if (
-      !(status instanceof ApiError) &&
-      (hasTimedOut || isNetworkUp(status) || hasClusterWideEncryptionMismatch(status))
-    )
-      return status
-    if (hasTimedOut || (status instanceof ApiError && (await hasFailed?.())))
-      throw new CommandError('service-failed', `the agent does not answer: see ${logCommand}`)
+export const pollStatusUntilNetworkIsUp = pollStatusUntil(
+  (status) => isNetworkUp(status) || hasClusterWideEncryptionMismatch(status),
+)
+
+export const waitUntilAgentAnswers = pollStatusUntil(() => true)
+
+function pollStatusUntil(isDone: (status: StatusResponse) => boolean) {
+  return async (
+    socket: string,
+    timeoutMs: number,
+    { features, logCommand, hasFailed }: PollingContext,
+  ): Promise<StatusResponse> => {
+    const protos = await loadFeatureProtos(features)
+    const until = performance.now() + timeoutMs
+    for (; ; await sleep(200)) {
+      const status = await withApiClient(socket, fetchStatus, protos)
+      const hasTimedOut = performance.now() >= until
+      if (!(status instanceof ApiError) && (hasTimedOut || isDone(status))) return status
+      if (hasTimedOut || (status instanceof ApiError && (await hasFailed?.())))
+        throw new CommandError('service-failed', `the agent does not answer: see ${logCommand}`)
+    }
   }
 }
 

@@ -1,13 +1,11 @@
 /** Implements `starling up`, which takes a host from a new installation to working containers. */
 
-import { mkdir, readFile } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { readFile } from 'node:fs/promises'
 import {
   doStrangersReachContainers,
   findFamiliesWithOpenForwarding,
 } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
-import { createNewFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { warningsOfSwitches } from '../../config/config.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
@@ -20,13 +18,17 @@ import { toPrintable } from '../../core/text/printable.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
+import type { Host } from '../changes/area.ts'
+import { openFirewallFlag } from '../changes/firewall.ts'
+import { HostChanges } from '../changes/host-changes.ts'
+import type { Journal } from '../changes/journal.ts'
+import { findRuntimes, setUpContainerRuntimes } from '../changes/runtimes.ts'
+import { creationOfSettings } from '../changes/settings.ts'
 import type { CliFeatures, Takeover } from '../feature.ts'
 import { findService, shellOf } from '../find-service.ts'
-import { adviseOnFirewall, openFirewallFlag } from '../firewall/advice.ts'
-import { prepareKernel } from '../kernel-setup.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
 import type { Service } from '../service.ts'
-import { CommandError, exitCode, parseJsonFlag, printJson, wrapWriteErrors } from '../session.ts'
+import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { serviceEnvironmentFile } from '../systemd.ts'
 import {
@@ -45,7 +47,6 @@ import {
   pollStatusUntilNetworkIsUp,
   printNetworkStatus,
 } from './running-agent.ts'
-import { type DetectedRuntime, findRuntimes, setUpContainerRuntimes } from './runtimes.ts'
 import { assertMayInstallTarball, installTarball, isRunningFromTarball } from './tarball.ts'
 
 const commandFlags = ['--json', '--dry-run', '--join', '--join-file', '--timeout', openFirewallFlag]
@@ -135,7 +136,7 @@ async function bringUp(
   options: Options,
   steps: StepReporter,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
-  const { service } = options
+  const { service, features } = options
   const plan = planSettings({
     ...options,
     commandFlags,
@@ -149,12 +150,15 @@ async function bringUp(
   if (isFirstRun && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   if (isRunningFromTarball()) await assertMayInstallTarball()
-  await prepareKernel({ ...options, loaded: plan }, steps)
+  const mayOpenFirewall = options.args.includes(openFirewallFlag)
+  const host: Host = { loaded: plan, features, service, mayOpenFirewall, steps }
+  const changes = HostChanges.forSettingsAt(plan.path, host)
+  await changes.prepareKernel()
   if (isRunningFromTarball()) await installTarball(steps, options.features)
   if (!isFirstRun) await service?.upgrade?.(plan, steps)
   const isRunning = await isRunningWithPlannedSettings(plan, service)
   for (const takeOver of takeovers) await takeOver({ isFirstRun }, steps)
-  await writeSettings(plan, steps)
+  await writeSettings(plan, host, changes.journal)
   const { newerKey } = plan
   if (newerKey)
     await steps.perform(
@@ -165,25 +169,21 @@ async function bringUp(
         if (isRunning) await askAgentToReloadClusterKey(plan.config.socket)
       },
     )
-  await adviseOnFirewall(
-    { ...options, loaded: plan, mayOpen: options.args.includes(openFirewallFlag) },
-    steps,
-  )
+  await changes.prepareStart()
   await service?.start({ ...plan, isRunning }, steps)
   if (isRunning) steps.print('service', 'the agent is running')
   else if (!service)
     steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
-  if (steps.isDryRun)
-    return {
-      invitation: '',
-      agentCommand: '',
-      code: await setUpDetectedRuntimes(
-        await findRuntimes(plan.config, options.features),
-        plan,
-        steps,
-      ),
-    }
+  if (!agentCommand) await changes.undoUnwanted()
+  const setUpRuntimes = async () => {
+    const runtimes = await findRuntimes(plan.config, features, 'planSetup')
+    if (runtimes.length === 0)
+      steps.print('runtimes', 'none found; run starling up again after you install one')
+    return { runtimes, code: await setUpContainerRuntimes(runtimes, host, changes.journal) }
+  }
+  // All other steps would wait for an agent, or read from it.
+  if (steps.isDryRun) return { invitation: '', agentCommand: '', ...(await setUpRuntimes()) }
   if (agentCommand)
     return {
       invitation: buildJoinInvitation(
@@ -200,7 +200,7 @@ async function bringUp(
   if (!plan.config.firewall?.allowFrom) await warnOfOpenHost(status, options.features, steps)
   const { nextHops, natAddress } = status
   const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
-  const runtimes = await findRuntimes(plan.config, options.features)
+  const { runtimes, code } = await setUpRuntimes()
   const connected = runtimes.filter((each) => 'command' in each)
   return {
     // The invitation tells new hosts which addresses to dial. If this host is behind NAT, prefer the seeds (bootstrap
@@ -213,7 +213,7 @@ async function bringUp(
     ),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.manualInstructions?.(status) ?? []),
-    code: await setUpDetectedRuntimes(runtimes, plan, steps),
+    code,
   }
 }
 
@@ -243,21 +243,16 @@ async function warnOfOpenHost(
     )
 }
 
-async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<void> {
+async function writeSettings(
+  plan: UpCommandPlan,
+  { service, steps }: Host,
+  journal: Journal,
+): Promise<void> {
   const { config, filesToCreate, path = serviceEnvironmentFile } = plan
+  const creation = creationOfSettings(filesToCreate)
   if (filesToCreate.size === 0) steps.print('settings', `kept ${path}`)
-  else
-    await steps.perform(
-      'settings',
-      ['write', [...filesToCreate.keys()].join(' and ')],
-      async () => {
-        for (const [file, text] of filesToCreate)
-          await wrapWriteErrors(file, async () => {
-            await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-            await createNewFileAtomically(file, text, 0o600)
-          })
-      },
-    )
+  // Without a service, the files may be meant for another host, or for a user who cannot write the journal.
+  else await journal.apply('settings', [service ? creation : { ...creation, undo: [] }])
   for (const warning of [...plan.warnings, ...warningsOfSwitches(plan)])
     steps.print('warning', warning)
   const admission =
@@ -312,14 +307,4 @@ async function waitForWorkingNetwork(
     throw new CommandError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
   }
   throw new CommandError('not-up', `the network does not work after ${waitMs / 1_000} s: ${fix}`)
-}
-
-function setUpDetectedRuntimes(
-  runtimes: readonly DetectedRuntime[],
-  plan: UpCommandPlan,
-  steps: StepReporter,
-): Promise<number> {
-  if (runtimes.length === 0)
-    steps.print('runtimes', 'none found; run starling up again after you install one')
-  return setUpContainerRuntimes(runtimes, plan, steps)
 }

@@ -120,9 +120,12 @@ export async function installPlugin(
   return path
 }
 
+export const listPluginFiles = (directory: string, name: string): string[] =>
+  [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
+
 /** Undoes `installPlugin`, and returns the removed files. */
 export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
-  const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
+  const paths = listPluginFiles(directory, name)
   for (const path of paths) await rethrowAsInstallationError(() => rm(path))
   return paths
 }

@@ -59,10 +59,6 @@ export async function listContainersOnNetwork(network: string): Promise<readonly
   return names.match(/\S+/g) ?? []
 }
 
-export async function removeNetwork(name: string): Promise<void> {
-  await runPodman(['network', 'rm', name])
-}
-
 export async function createNetwork(network: PodmanNetwork): Promise<void> {
   await runPodman(networkCreateArgs(network))
 }

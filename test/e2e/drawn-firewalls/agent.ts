@@ -118,7 +118,7 @@ export async function openFirewall(
     .flatMap(({ steps }) => steps)
     .filter((step) => step.type === 'command')
   for (const { words } of commands) sh(formatCommandLine(words))
-  const undos = commands.flatMap(({ undo }) => (undo ? formatCommandLine(undo) : []))
+  const undos = commands.flatMap(({ undo = [] }) => undo.map(formatCommandLine))
   const isReload = (line: string) => line.endsWith('--reload')
   return [...undos.filter((line) => !isReload(line)).reverse(), ...undos.filter(isReload)].join(
     '\n',

@@ -16,10 +16,10 @@ export const chainOfPolicy = (name: string): string => `filter_FWD_policy_${name
 
 export const firewalldReload: CommandLine = ['firewall-cmd', '--reload']
 
-/** The options of one `firewall-cmd --permanent`, and those that undo it. */
+/** The options of one `firewall-cmd --permanent`, and those of the commands that undo it. */
 interface Change {
   readonly options: readonly string[]
-  readonly undo?: readonly string[]
+  readonly undo?: readonly (readonly string[])[]
 }
 
 export const firewalld: FirewallFrontend = {
@@ -32,12 +32,12 @@ export const firewalld: FirewallFrontend = {
     const step = (scope: readonly string[], { options, undo }: Change): FirewallStep => ({
       type: 'command',
       words: ['firewall-cmd', ...scope, ...options],
-      ...(undo && { undo: ['firewall-cmd', ...scope, ...undo] }),
+      ...(undo && { undo: undo.map((each) => ['firewall-cmd', ...scope, ...each]) }),
     })
     return [
       ...changes.map((change) => step(['--permanent'], change)),
       ...(needsReload
-        ? [{ type: 'command', words: firewalldReload, undo: firewalldReload } as const]
+        ? [{ type: 'command', words: firewalldReload, undo: [firewalldReload] } as const]
         : changes.map((change) => step([], change))),
       ...(refusals.some(({ need }) => need.kind === 'dnat') ? [stepToAllowDnat] : []),
     ]
@@ -46,7 +46,7 @@ export const firewalld: FirewallFrontend = {
 
 /**
  * True if firewalld's running zones or policies have settings that a reload would discard, such as podman's. Interfaces
- * do not count, because their programs bind them again.
+ * do not count, because their programs bind them again. Nor do starling's own zones and policies.
  */
 export async function hasUnsavedFirewalldChanges(): Promise<boolean> {
   const wordsOf = async (...scope: string[]) => {
@@ -54,24 +54,13 @@ export async function hasUnsavedFirewalldChanges(): Promise<boolean> {
       runProgram(['firewall-cmd', ...scope, `--list-all-${kind}`]),
     )
     const text = (await Promise.all(listings)).join('\n')
-    return text.replace(/ \(.*\)$|^ *interfaces:.*/gm, '').match(/\S+/g) ?? []
+    const ofOthers = text.replace(/^starling\b.*(\n[ \t].*)*/gm, '')
+    return ofOthers.replace(/ \(.*\)$|^ *interfaces:.*/gm, '').match(/\S+/g) ?? []
   }
   const [running, saved] = await Promise.all([wordsOf(), wordsOf('--permanent')])
   const countIn = (words: readonly string[], word: string) =>
     words.filter((each) => each === word).length
   return running.some((word) => countIn(running, word) > countIn(saved, word))
-}
-
-export const isFirewalldRunning = async (): Promise<boolean> =>
-  (await runProgram(['nft', 'list', 'chains']).catch(() => undefined))?.includes(
-    `table inet ${firewalldTableName} {`,
-  ) ?? true
-
-/** Returns the command with the same effect while firewalld is stopped, or undefined if it has no effect then. */
-export function offlineCommandFor(words: CommandLine): CommandLine | undefined {
-  const [program, scope, ...options] = words
-  if (program !== 'firewall-cmd') return words
-  return scope === '--permanent' ? ['firewall-offline-cmd', ...options] : undefined
 }
 
 /** firewalld has no narrower way: it rejects such connections before it consults any zone or policy. */
@@ -145,19 +134,22 @@ function changesToBind({ tableChains }: BaseChain, zone: string, bridge: string)
   const creation: Change[] =
     zone === 'docker'
       ? [{ options: ['--new-zone=docker'] }, { options: ['--zone=docker', '--set-target=ACCEPT'] }]
-      : [{ options: [`--new-zone=${zone}`], undo: [`--delete-zone=${zone}`] }]
+      : [{ options: [`--new-zone=${zone}`], undo: [[`--delete-zone=${zone}`]] }]
   return [
     ...(tableChains.has(`filter_FWD_${zone}`) ? [] : creation),
     {
       options: [`--zone=${zone}`, `--change-interface=${bridge}`],
-      undo: [`--zone=${zone}`, `--remove-interface=${bridge}`],
+      undo: [[`--zone=${zone}`, `--remove-interface=${bridge}`]],
     },
   ]
 }
 
 function addPort(zone: string | undefined, port: string): Change {
   const inZone = zone ? [`--zone=${zone}`] : []
-  return { options: [...inZone, `--add-port=${port}`], undo: [...inZone, `--remove-port=${port}`] }
+  return {
+    options: [...inZone, `--add-port=${port}`],
+    undo: [[...inZone, `--remove-port=${port}`]],
+  }
 }
 
 /** The priorities that put a policy before or after those of the operator. */
@@ -170,15 +162,20 @@ function addPolicy(
   matches: readonly string[],
   order?: keyof typeof policyPriorities,
 ): Change[] {
+  const policy = `--policy=${name}`
+  const rules = matches.map((match) => `rule ${match} accept`)
   return [
-    { options: [`--new-policy=${name}`], undo: [`--delete-policy=${name}`] },
+    { options: [`--new-policy=${name}`], undo: [[`--delete-policy=${name}`]] },
     // firewall-cmd takes only one kind of change at a time.
     ...[
       ...(order ? [[`--set-priority=${policyPriorities[order]}`]] : []),
       [`--add-ingress-zone=${ingress}`],
       [`--add-egress-zone=${egress}`],
-      matches.map((match) => `--add-rich-rule=rule ${match} accept`),
-    ].map((options) => ({ options: [`--policy=${name}`, ...options] })),
+    ].map((options) => ({ options: [policy, ...options] })),
+    {
+      options: [policy, ...rules.map((rule) => `--add-rich-rule=${rule}`)],
+      undo: rules.map((rule) => [policy, `--remove-rich-rule=${rule}`]),
+    },
   ]
 }
 

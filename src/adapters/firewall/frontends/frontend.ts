@@ -18,8 +18,12 @@ export interface FrontendSite extends FirewallSite {
 }
 
 export type FirewallStep =
-  /** A command that `--open-firewall` runs. `starling down` runs `undo`. */
-  | { readonly type: 'command'; readonly words: CommandLine; readonly undo?: CommandLine }
+  /** A command that `--open-firewall` runs, and those that undo it. */
+  | {
+      readonly type: 'command'
+      readonly words: CommandLine
+      readonly undo?: readonly CommandLine[]
+    }
   /** A shell line that only the operator runs. */
   | { readonly type: 'manual'; readonly line: string; readonly remark?: string }
 

@@ -1,10 +1,13 @@
 /** Turns the refusals of the host's firewall into steps in that firewall's own terms. */
 
 import { existsSync } from 'node:fs'
-import type { FirewallSite } from '../../../core/kernel/firewall-needs.ts'
+import { address } from '../../../core/ip/address.ts'
+import type { FirewallNeed, FirewallSite } from '../../../core/kernel/firewall-needs.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
+import type { BaseChain, NetfilterHook } from '../evaluate-chains.ts'
 import { isDockerPossiblyRunning } from '../forward-policy/host-settings.ts'
-import type { ChainRefusal } from '../refusals.ts'
+import type { CommandLine } from '../nft.ts'
+import { type ChainRefusal, flowsOf } from '../refusals.ts'
 import { firewalld } from './firewalld.ts'
 import type { FirewallFrontend, FirewallStep } from './frontend.ts'
 import { iptables } from './iptables.ts'
@@ -36,6 +39,41 @@ export function planOpenings(
     return { firewall: frontend.name, refusals: own, steps: [...unique.values()] }
   })
 }
+
+/**
+ * Returns the commands that would undo the openings for these needs, whatever the firewall's present rules. An opening
+ * whose command is not among them serves no need.
+ */
+export function listPossibleUndos(
+  needs: readonly FirewallNeed[],
+  settled: Omit<FirewallSite, 'uplink'>,
+): CommandLine[] {
+  // No command names the uplink, but without one there would be no flows to its ports.
+  const site = { ...settled, uplink: { name: 'uplink', address: address(4, 0n) } }
+  const refusals = needs.flatMap((need) =>
+    (['input', 'forward', 'output'] as const).flatMap((hook) => {
+      const chain = closedChainAt(hook)
+      return flowsOf(need, site, hook).map(
+        (flow): ChainRefusal => ({ need, flow, chain, rule: 'policy DROP', isCertain: true }),
+      )
+    }),
+  )
+  return [ufw, firewalld]
+    .flatMap((frontend) =>
+      [true, false].flatMap((hasDocker) => frontend.stepsToOpen(refusals, { ...site, hasDocker })),
+    )
+    .flatMap((step) => (step.type === 'command' ? (step.undo ?? []) : []))
+}
+
+const closedChainAt = (hook: NetfilterHook): BaseChain => ({
+  name: hook,
+  hook,
+  origin: { type: 'nft', family: 'inet', table: 'filter', chain: hook },
+  isOpenable: false,
+  policy: 'drop',
+  rules: [],
+  tableChains: new Map(),
+})
 
 export const formatStep = (step: FirewallStep): string =>
   step.type === 'manual' ? step.line : formatCommandLine(step.words)

@@ -10,6 +10,8 @@ import {
   openingsFor,
 } from './frontend.ts'
 
+export const ufwComment = ['comment', 'starling'] as const
+
 export const ufw: FirewallFrontend = {
   name: 'ufw',
   manages: (refusal) =>
@@ -33,8 +35,9 @@ export const ufw: FirewallFrontend = {
         const route = words[0] === 'route' ? words.splice(0, 1) : []
         return {
           type: 'command',
-          words: ['ufw', ...route, ...words, 'comment', 'starling'],
-          undo: ['ufw', ...route, 'delete', ...words],
+          words: ['ufw', ...route, ...words, ...ufwComment],
+          // With the comment, ufw spares the same rule if it is the operator's.
+          undo: [['ufw', ...route, 'delete', ...words, ...ufwComment]],
         }
       }),
 }

@@ -1,6 +1,7 @@
 /** Detects CNI runtimes for `starling up`, and removes starling's plugin and networks for `starling down`. */
 
 import { readFile } from 'node:fs/promises'
+import { removalOfFiles, removalOfNewDirectories } from '../../../cli/changes/change.ts'
 import {
   type ContainerRuntime,
   type InstalledAgent,
@@ -16,7 +17,6 @@ import {
   installedFiles,
   readGeneratedNetworkName,
   socketsOfInstalledPlugins,
-  uninstallCniPluginAndNetworks,
 } from '../installation.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 
@@ -42,7 +42,11 @@ async function planSetup({
     return {
       skipped: `${first} is another network; to add starling's, run starling cni install`,
     }
-  if (found.starlingFiles.length === 0) return { command: ['cni', 'install'] }
+  if (found.starlingFiles.length === 0)
+    return {
+      command: ['cni', 'install'],
+      undo: { area: 'plugins', entries: removalOfNewDirectories('CNI', defaultConfDir) },
+    }
   // Our CNI network file exists, so do not run `cni install` again. It would overwrite the operator's edits to the
   // file.
   const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
@@ -91,14 +95,13 @@ async function planUpdate(
 async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeCleanupPlan> {
   const { cniConfDir: confDir = defaultConfDir, cniBinDir: binDir } = agent.config
   return {
-    async removeAfterAgentExit(steps) {
-      const files = (await installedFiles({ confDir, binDir })).join(' and ')
-      if (files === '') return
+    async findPlugins(steps) {
+      const files = await installedFiles({ confDir, binDir })
+      if (files.length === 0) return []
       if (ownsInstalledCniFiles(agent, await socketsOfInstalledPlugins(binDir)))
-        await steps.perform('CNI', ['remove', files], () =>
-          uninstallCniPluginAndNetworks({ confDir, binDir }),
-        )
-      else steps.print('CNI', `kept ${files}${uninstallAdvice('cni')}`)
+        return [removalOfFiles('CNI', files)]
+      steps.print('CNI', `kept ${files.join(' and ')}${uninstallAdvice('cni')}`)
+      return []
     },
   }
 }

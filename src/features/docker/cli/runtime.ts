@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
+import { removalOfFiles, shellLine, type Undo } from '../../../cli/changes/change.ts'
 import {
   type ContainerRuntime,
   defaultNetworkName,
@@ -35,8 +36,11 @@ export const runtime: ContainerRuntime<DockerSettings> = {
 
 type Config = InstalledAgent<DockerSettings>['config']
 
-async function planSetup({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false> {
-  const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
+const dockerHostOf = ({ dockerSocket }: Config): string =>
+  process.env.DOCKER_HOST || `unix://${dockerSocket ?? '/run/docker.sock'}`
+
+async function planSetup(config: Config): Promise<RuntimeSetupPlan | false> {
+  const host = dockerHostOf(config)
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Detect rootless Docker by searching for its socket. DOCKER_HOST normally points there, but sudo removes that
   // variable.
@@ -48,10 +52,18 @@ async function planSetup({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | f
     const engine = createDockerClient(host)
     if (await engine.isRootless()) return refusal
     const networks = await engine.networks()
-    if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
+    if (!config.dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
     // Reuse an existing network's name, because Docker allows only one network per bridge.
     const own = networks.find((each) => each.ipamDriver === ipamDriverName)
-    return { command: ['docker', 'network', own?.name ?? defaultNetworkName] }
+    const name = own?.name ?? defaultNetworkName
+    const isUsual = process.env.DOCKER_HOST || host === 'unix:///run/docker.sock'
+    return {
+      command: ['docker', 'network', name, ...(isUsual ? [] : ['--docker-host', host])],
+      undo: {
+        area: 'networks',
+        entries: [removalOfNetwork({ host, name, driver: ipamDriverName })],
+      },
+    }
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError)) throw thrown
     const skipped = 'dockerd does not answer; start it, and run starling up again'
@@ -91,8 +103,9 @@ async function findLeftovers({
   isMainAgent,
   status,
 }: InstalledAgent<DockerSettings>): Promise<RuntimeCleanupPlan> {
-  const socket = config.dockerSocket ?? '/run/docker.sock'
-  const engine = createDockerClient(process.env.DOCKER_HOST || `unix://${socket}`)
+  const host = dockerHostOf(config)
+  const engine = createDockerClient(host)
+  const nameFile = networkNameFilePath(config.stateDir)
   const networks =
     isMainAgent || config.dockerPlugin ? await listStarlingNetworks(engine, config) : []
   const attached = await Promise.all(networks.map(engine.attachedContainers))
@@ -102,37 +115,50 @@ async function findLeftovers({
     obstacle:
       keys !== undefined &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
-    // Remove the network before the agent stops. The agent is the network's IPAM driver, and without it Docker would
-    // wait 15 s for each address.
-    async removeBeforeLeave(steps) {
-      for (const name of networks) {
+    // The agent is the network's IPAM driver, and without it Docker would wait 15 s for each address.
+    networks: networks.map((name) => ({
+      ...removalOfNetwork({ host, name, driver: driverOf(config) }),
+      check: 'true',
+      async run(reportAs) {
         const stopped = await Promise.all(
           (await engine.stoppedContainerIds(name)).map(engine.inspectContainer),
         )
-        await steps.perform('Docker', ['remove', `network ${name}`], () =>
-          engine.removeNetwork(name),
-        )
+        await engine.removeNetwork(name)
+        await rm(nameFile, { force: true })
         const names = formatShortList(stopped.map((each) => each.name))
         if (names)
-          steps.print('warning', `stopped containers cannot start without that network: ${names}`)
-      }
-      if (!steps.isDryRun) await rm(networkNameFilePath(config.stateDir), { force: true })
-    },
+          reportAs(`removed network ${name}; stopped containers cannot start without it: ${names}`)
+      },
+    })),
+    findPlugins: async () => (networks.length > 0 ? [] : [removalOfFiles('Docker', [nameFile])]),
   }
 }
 
-async function listStarlingNetworks(
-  engine: DockerClient,
-  { dockerPlugin, stateDir }: Config,
-): Promise<string[]> {
-  const driver = basename(dockerPlugin ?? 'starling', '.sock')
+function removalOfNetwork({
+  host,
+  name,
+  driver,
+}: Record<'host' | 'name' | 'driver', string>): Undo {
+  const network = (...words: string[]) => shellLine('docker', '-H', host, 'network', ...words, name)
+  return {
+    id: `Docker ${host} ${name}`,
+    subject: 'Docker',
+    action: ['remove', `network ${name}`],
+    check: `${network('inspect', '-f', '{{.IPAM.Driver}}')} | ${shellLine('grep', '-qx', driver)}`,
+    command: network('rm'),
+  }
+}
+
+const driverOf = ({ dockerPlugin }: Config): string => basename(dockerPlugin ?? 'starling', '.sock')
+
+async function listStarlingNetworks(engine: DockerClient, config: Config): Promise<string[]> {
   try {
     const networks = await engine.networks()
-    return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
+    return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driverOf(config) ? name : []))
   } catch (thrown) {
     // Ignore a Docker error only if we never created a network, and so never wrote its name file. A network that we
     // left behind would make Docker recreate the bridge.
-    if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFilePath(stateDir)))
+    if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFilePath(config.stateDir)))
       throw thrown
     return []
   }

@@ -22,7 +22,7 @@ export const checks: readonly DoctorCheck[] = [
   },
 ]
 
-/** The relay removes its socket when it stops, and dockerd restarts a relay that crashes. */
+/** The managed plugin removes its socket when it stops, and dockerd restarts a plugin that crashes. */
 export const checkRelay = (): CheckFinding =>
   existsSync(relaySocket)
     ? okFinding("Docker's plugin starling-relay runs")

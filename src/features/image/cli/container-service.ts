@@ -1,13 +1,12 @@
 /** Runs the agent as the container `starling`. */
 
 import { randomBytes } from 'node:crypto'
+import type { Undo } from '../../../cli/changes/change.ts'
 import type { CliFeatures } from '../../../cli/feature.ts'
 import type { Service } from '../../../cli/service.ts'
 import { CommandError } from '../../../cli/session.ts'
-import { StepReporter } from '../../../cli/step-reporter.ts'
 import { loadConfig } from '../../../config/config.ts'
 import { settingsSchemaOf } from '../../../config/schema.ts'
-import { releaseIpv6Forwarding } from '../forwarding-hold.ts'
 import {
   agentContainerName,
   launcherOf,
@@ -30,7 +29,7 @@ import {
   readSite,
 } from './definitions.ts'
 import { connectToHostsDockerd } from './dockerd.ts'
-import { installRelay, removeRelay } from './relay-plugin.ts'
+import { findMissingPlugin, findPluginRemovals } from './relay-plugin.ts'
 import { restartAgentProcess } from './supervisor.ts'
 import { upgradeContainer } from './upgrade.ts'
 
@@ -73,13 +72,21 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
         steps,
       )
     },
+    findMissing: (config) => findMissingPlugin(dockerd, config),
+    async findMade() {
+      const containers: Undo[] = []
+      for (const name of agentContainerNames)
+        if (await dockerd.inspect(name))
+          containers.push({
+            id: `container ${name}`,
+            subject: 'service',
+            action: ['remove', `the container ${name}`],
+            run: () => stopAndRemove(dockerd, name),
+          })
+      return [...containers, ...(await findPluginRemovals(dockerd))]
+    },
     async start({ config, isRunning }, steps) {
-      await installRelay(dockerd, config, steps)
-      if (isRunning) {
-        // Only an agent that starts would release the hold of a new relay. A running agent limits forwarding itself.
-        if (!steps.isDryRun) await releaseIpv6Forwarding()
-        return
-      }
+      if (isRunning) return
       await steps.perform('service', ['start', `the container ${agentContainerName}`], async () => {
         if (isInAgentsContainer) await restartAgentProcess()
         else {
@@ -92,22 +99,12 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
     },
     async restart() {
       const loaded = loadConfig({ schema: settingsSchemaOf(features), args: [], env: environment })
-      // The relay depends on the pools. The reporter prints nothing.
-      if (loaded.ok) await installRelay(dockerd, loaded.config, new StepReporter(['--json']))
       await restartAgentProcess()
       if (!loaded.ok) throw new CommandError('service-failed', 'the settings are invalid')
       await waitForAgent(dockerd, loaded.config.socket)
     },
     async stop() {
       for (const name of agentContainerNames) await dockerd.stop(name)
-    },
-    async disable(steps) {
-      for (const name of agentContainerNames)
-        if (await dockerd.inspect(name))
-          await steps.perform('service', ['remove', `the container ${name}`], () =>
-            stopAndRemove(dockerd, name),
-          )
-      await removeRelay(dockerd, steps)
     },
     isActiveOrEnabled: async () => isInAgentsContainer,
     hasFailed: () => hasFailed(dockerd),

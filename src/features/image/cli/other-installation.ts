@@ -15,7 +15,7 @@ import {
   previousContainerName,
 } from '../layout.ts'
 import { type Container, connectToHostsDockerd, type Dockerd } from './dockerd.ts'
-import { listRelays, removeRelay } from './relay-plugin.ts'
+import { findPluginRemovals } from './relay-plugin.ts'
 
 const evictAdvice =
   'if that node has not left its cluster, run starling evict for it on another host'
@@ -26,13 +26,13 @@ export async function planTakeoverFromImage(): Promise<Takeover | undefined> {
     const dockerd = connectToHostsDockerd()
     for (const name of [agentContainerName, previousContainerName])
       await assertIsNoAgent(await dockerd.inspect(name), dockerd)
-    const hasRelay = (await listRelays(dockerd)).length > 0
+    const removals = await findPluginRemovals(dockerd)
     const volumes: string[] = []
     for (const name of mountPointByVolume.keys())
       if (await dockerd.hasVolume(name)) volumes.push(name)
     return async ({ isFirstRun }, steps) => {
-      if (hasRelay) await removeRelay(dockerd, steps)
-      if (volumes.length > 0 && (isFirstRun || hasRelay))
+      for (const { subject, action, run } of removals) await steps.perform(subject, action, run)
+      if (volumes.length > 0 && (isFirstRun || removals.length > 0))
         steps.print(
           'warning',
           `the image has left its node's identity and key, which this agent does not use; ${evictAdvice} -> docker volume rm ${volumes.join(' ')}`,

@@ -4,54 +4,68 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { createTar } from 'nanotar'
-import type { StepReporter } from '../../../cli/step-reporter.ts'
+import { hasListener } from '../../../api/socket.ts'
+import type { Change } from '../../../cli/changes/change.ts'
 import type { Config } from '../../../config/derived.ts'
-import { releaseIpv6Forwarding } from '../forwarding-hold.ts'
+import { isIpv6ForwardingHeld, releaseIpv6Forwarding } from '../forwarding-hold.ts'
 import { agentDriverSocket, nativeProgramPath, relaySocket } from '../layout.ts'
 import type { Dockerd, Plugin } from './dockerd.ts'
 
 const programName = 'starling-relay'
 
 /**
- * Makes sure that the right relay runs, and no other. A plugin cannot be changed, so its tag is a digest of its
- * contents. No network refers to the plugin, which is why it can be replaced while containers run.
+ * Returns the change after which the right plugin runs, and no other. A plugin cannot be changed, so its tag is a digest
+ * of its contents. No network refers to the plugin, which is why it can be replaced while containers run.
  */
-export async function installRelay(
+export async function findMissingPlugin(
   dockerd: Dockerd,
-  { pools, bridge }: Config,
-  steps: StepReporter,
-): Promise<void> {
+  { pools, bridge, socket }: Config,
+): Promise<Change[]> {
   const program = await readFile(nativeProgramPath(programName))
   const config = JSON.stringify(
     definePlugin({ bridge, hasIpv6: pools.some(({ prefix }) => prefix.family === 6) }),
   )
   const digest = createHash('sha256').update(program).update(config).digest('hex')
   const name = `${programName}:${digest.slice(0, 12)}`
-  const installed = await listRelays(dockerd)
+  const installed = await listPlugins(dockerd)
   const current = installed.find(({ Name }) => Name === name)
-  if (!current?.Enabled || !existsSync(relaySocket))
-    await steps.perform('Docker', ['install', `plugin ${programName}`], async () => {
-      if (current) await dockerd.removePlugin(name)
-      const archive = createTar([
-        { name: 'config.json', data: config },
-        { name: `rootfs/${programName}`, data: program, attrs: { mode: '755', uid: 0, gid: 0 } },
-      ])
-      await dockerd.createPlugin(name, archive)
-      await dockerd.enablePlugin(name)
-    })
-  for (const { Name } of steps.isDryRun ? [] : installed)
-    if (Name !== name) await dockerd.removePlugin(Name)
+  // An agent releases the hold of a new plugin only when it starts. One that runs limits forwarding itself.
+  const isRunning = await hasListener(socket)
+  if (current?.Enabled && installed.length === 1 && existsSync(relaySocket))
+    return isRunning && (await isIpv6ForwardingHeld()) ? [releaseOfHold] : []
+  const run = async () => {
+    if (current) await dockerd.removePlugin(name)
+    const archive = createTar([
+      { name: 'config.json', data: config },
+      { name: `rootfs/${programName}`, data: program, attrs: { mode: '755', uid: 0, gid: 0 } },
+    ])
+    await dockerd.createPlugin(name, archive)
+    await dockerd.enablePlugin(name)
+    for (const { Name } of installed) if (Name !== name) await dockerd.removePlugin(Name)
+    if (isRunning) await releaseIpv6Forwarding()
+  }
+  const verb = installed.length > 0 ? 'replace' : 'install'
+  return [{ subject: 'Docker', action: [verb, `plugin ${programName}`], run }]
 }
 
-export async function removeRelay(dockerd: Dockerd, steps: StepReporter): Promise<void> {
-  for (const { Name } of await listRelays(dockerd))
-    await steps.perform('Docker', ['remove', `plugin ${programName}`], () =>
-      dockerd.removePlugin(Name),
-    )
-  if (!steps.isDryRun) await releaseIpv6Forwarding()
+export async function findPluginRemovals(dockerd: Dockerd): Promise<(Change & { id: string })[]> {
+  const removals = (await listPlugins(dockerd)).map(({ Name }) => ({
+    id: `plugin ${Name}`,
+    subject: 'Docker',
+    action: ['remove', `plugin ${programName}`] as const,
+    run: () => dockerd.removePlugin(Name),
+  }))
+  return (await isIpv6ForwardingHeld()) ? [...removals, releaseOfHold] : removals
 }
 
-export const listRelays = async (dockerd: Dockerd): Promise<Plugin[]> =>
+const releaseOfHold = {
+  id: 'forwarding hold',
+  subject: 'routes',
+  action: ['remove', 'the routing rule that holds IPv6 forwarding back'],
+  run: releaseIpv6Forwarding,
+} as const
+
+const listPlugins = async (dockerd: Dockerd): Promise<Plugin[]> =>
   (await dockerd.plugins()).filter(({ Name }) => Name.startsWith(`${programName}:`))
 
 function definePlugin({
@@ -65,7 +79,7 @@ function definePlugin({
   // The directories of the two sockets do not exist yet when dockerd starts its plugins after a boot.
   const mounted = ['/run', ...(hasIpv6 ? ['/proc/sys/net'] : [])]
   return {
-    description: "Relays Docker's requests for addresses to the container starling",
+    description: "Passes Docker's requests for addresses to the container starling",
     // A type that dockerd does not know, so that it does not offer the plugin as a second driver.
     interface: { types: ['starling.relay/1.0'], socket: 'relay.sock' },
     entrypoint: [

@@ -1,7 +1,12 @@
 /** Detects podman for `starling up`, and removes starling's networks and plugin for `starling down`. */
 
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import {
+  removalOfFiles,
+  removalOfNewDirectories,
+  shellLine,
+  type Undo,
+} from '../../../cli/changes/change.ts'
 import {
   type ContainerRuntime,
   defaultNetworkName,
@@ -13,21 +18,19 @@ import {
 import { ownsInstalledCniFiles, uninstallAdvice } from '../../cni/cli/runtime.ts'
 import {
   compareWithBundledPlugin,
-  removePlugin,
+  listPluginFiles,
   socketsOfInstalledPlugins,
 } from '../../cni/installation.ts'
-import {
-  listContainersOnNetwork,
-  listStarlingNetworks,
-  podmanDriverName,
-  removeNetwork,
-} from '../networks.ts'
+import { listContainersOnNetwork, listStarlingNetworks, podmanDriverName } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
   name: 'podman',
   planSetup: async () =>
-    isProgramInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
+    isProgramInstalled('podman') && {
+      command: ['podman', 'network', defaultNetworkName],
+      undo: { area: 'plugins', entries: removalOfNewDirectories('podman', podmanPluginDir) },
+    },
   planUpdate,
   findLeftovers,
 }
@@ -50,16 +53,19 @@ async function findLeftovers(agent: InstalledAgent): Promise<RuntimeCleanupPlan>
   const networks = isOwn ? await listStarlingNetworks() : []
   return {
     attachedContainers: (await Promise.all(networks.map(listContainersOnNetwork))).flat(),
-    async removeAfterAgentExit(steps) {
-      for (const name of networks)
-        await steps.perform('podman', ['remove', `network ${name}`], () => removeNetwork(name))
-      const plugin = join(podmanPluginDir, podmanDriverName)
-      if (!existsSync(plugin)) return
-      if (isOwn)
-        await steps.perform('podman', ['remove', plugin], () =>
-          removePlugin(podmanPluginDir, podmanDriverName),
-        )
-      else steps.print('podman', `kept ${plugin}${uninstallAdvice('podman')}`)
+    async findPlugins(steps) {
+      const files = listPluginFiles(podmanPluginDir, podmanDriverName)
+      if (!isOwn && files.length > 0)
+        steps.print('podman', `kept ${files.join(' and ')}${uninstallAdvice('podman')}`)
+      const plugin = isOwn && files.length > 0 ? [removalOfFiles('podman', files)] : []
+      return [...networks.map(removalOfNetwork), ...plugin]
     },
   }
 }
+
+const removalOfNetwork = (name: string): Undo => ({
+  id: `podman ${name}`,
+  subject: 'podman',
+  action: ['remove', `network ${name}`],
+  command: shellLine('podman', 'network', 'rm', name),
+})

@@ -131,11 +131,10 @@ export async function takeDrawnStep(
   projects: readonly RunningProject[],
   random: Random,
 ): Promise<string> {
-  const pick = <T>(all: readonly T[]): T => all[random.below(all.length)] as T
-  const project = pick([...projects, ...projects.slice(0, 1)])
-  const service = pick(Object.keys(project.services))
-  const scene = { sites, random, project, service, host: pick(sites.cluster) }
-  const [name, step] = pick(
+  const project = random.pick([...projects, ...projects.slice(0, 1)])
+  const service = random.pick(Object.keys(project.services))
+  const scene = { sites, random, project, service, host: random.pick(sites.cluster) }
+  const [name, step] = random.pick(
     Object.entries(steps).filter(([, each]) => each.isPossible?.(scene) ?? true),
   )
   await step.take(scene)

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runShellCommand, withLab } from '../../../e2e/lab.ts'
 import { projectRoot } from '../../../project-root.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import {
   bootWithImages,
   deriveImage,
@@ -171,6 +172,28 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         assert.match(await host.sh(down), /left the cluster/)
         await host.sh(up)
         assert.equal(await host.sh(node), identity)
+      })
+
+      await t.test('removes the routes and rules of a former protocol', async () => {
+        const traces = `ip route show proto 83 table all; nft list tables | grep 'starling$' || true`
+        assert.match(await host.sh(traces), /10\.48\.0\..*table inet starling/s)
+        await host.sh(`${starling} set protocol=84`)
+        assert.equal(await host.sh(traces), '')
+      })
+
+      await t.test('comes back from a backup with its identity, key and settings', async () => {
+        const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/backup.md', 'With the image')
+        const node = `${starling} status | grep -E '^(node|subnet)'; docker exec starling cat /etc/starling/cluster.key`
+        const saved = await host.sh(node)
+        await host.sh(guide(0))
+        await waitUntilOk(host)
+        // As after a reinstallation: the node has not left its cluster.
+        await host.sh(`docker network rm starling; docker rm -f starling; docker plugin rm -f $(docker plugin ls -q)
+          docker volume rm starling starling-settings`)
+        await host.boot()
+        await host.sh(guide(1))
+        await waitUntilOk(host)
+        assert.equal(await host.sh(node), saved)
       })
 
       await t.test('finishes a removal that was interrupted', async () => {

@@ -1,5 +1,5 @@
 /**
- * Prepares the kernel for the settings of `starling up` and `set`, and undoes that.
+ * Loads the kernel module that the settings need.
  *
  * br_netfilter is the only module that the kernel does not load on demand. As it comes, it sends the frames of all
  * bridges through the firewall. We switch that off, because the agent asks for it on its own bridge.
@@ -10,88 +10,90 @@ import {
   isBridgeNetfilterLostAtBoot,
   isBridgeNetfilterUnused,
   readBridgeNetfilter,
-} from '../adapters/doctor/bridge-netfilter.ts'
-import { explainMissingIpv6 } from '../adapters/doctor/ipv6.ts'
-import { readKernelModules } from '../adapters/doctor/modules.ts'
-import { seesKernelConfiguration } from '../adapters/doctor/next-boot.ts'
-import { runProgramAllowingNonzeroExit } from '../adapters/firewall/program.ts'
-import type { Config } from '../config/derived.ts'
-import type { LoadedConfig } from '../config/source.ts'
-import { firewallTableName } from '../core/text/device-names.ts'
-import { errorMessageOf } from '../ports/errors.ts'
-import { hostPath } from '../ports/host-path.ts'
-import type { KernelModuleRequirement } from './doctor/check.ts'
-import { checkRequirement, listModuleRequirements } from './doctor/kernel-check.ts'
-import type { CliFeatures } from './feature.ts'
-import type { Service } from './service.ts'
-import { CommandError } from './session.ts'
-import type { StepReporter } from './step-reporter.ts'
+} from '../../adapters/doctor/bridge-netfilter.ts'
+import { explainMissingIpv6 } from '../../adapters/doctor/ipv6.ts'
+import { readKernelModules } from '../../adapters/doctor/modules.ts'
+import { seesKernelConfiguration } from '../../adapters/doctor/next-boot.ts'
+import { runProgramAllowingNonzeroExit } from '../../adapters/firewall/program.ts'
+import type { Config } from '../../config/derived.ts'
+import { firewallTableName } from '../../core/text/device-names.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
+import { hostPath } from '../../ports/host-path.ts'
+import type { KernelModuleRequirement } from '../doctor/check.ts'
+import { checkRequirement, listModuleRequirements } from '../doctor/kernel-check.ts'
+import type { Service } from '../service.ts'
+import { CommandError } from '../session.ts'
+import type { Area, Host } from './area.ts'
+import { type Change, removalOfFiles, type Undo } from './change.ts'
+import { UndoError } from './journal.ts'
 
-export interface KernelSetup {
-  readonly loaded: LoadedConfig
-  readonly features: CliFeatures
-  readonly service: Service | undefined
+export const kernelModule: Area = {
+  findMissing,
+  findMade,
+  selectUnwanted: async (host, made) => (findNeedForBridgeNetfilter(host) ? [] : made),
 }
 
-/**
- * Call this before anything else is changed. If it throws, it has changed nothing either. Returns true if it has set
- * the module up.
- */
-export async function prepareKernel(setup: KernelSetup, steps: StepReporter): Promise<boolean> {
-  const { loaded, service } = setup
+async function findMissing(host: Host): Promise<Change[]> {
+  const { loaded, service } = host
   const withoutIpv6 = explainMissingIpv6(loaded.config.pools.map(({ prefix }) => prefix))
   if (withoutIpv6) throw refusal(withoutIpv6.cause, withoutIpv6.fix)
-  const requirement = findNeedForBridgeNetfilter(setup)
-  if (!requirement) return false
+  const requirement = findNeedForBridgeNetfilter(host)
+  if (!requirement) return []
   const missing = checkRequirement(requirement, await readKernelModules())
   if (missing) throw refusal(missing.message, missing.mend)
 
   const { isLoaded } = readBridgeNetfilter()
-  if (isLoaded && !isBridgeNetfilterLostAtBoot()) return false
+  if (isLoaded && !isBridgeNetfilterLostAtBoot()) return []
   const files = bootFilesOf(loaded.config)
   const script = commandsToLoad(files).join(' && ')
   const fix = `run this as root on the machine itself, and then this command again: ${script}`
   if (!seesKernelConfiguration()) throw refusal('br_netfilter cannot be loaded from here', fix)
-  const what = `br_netfilter, also for each boot (${files.list})`
-  await steps.perform('kernel', ['load', what], async () => {
+  const run = async () => {
     const newFiles = Object.values(files).filter((file) => !existsSync(hostPath(file)))
     const error = await runOnHost(script, service)
     if (error === undefined) return
     await runOnHost(`rm -f ${newFiles.join(' ')}; ${isLoaded ? '' : unloadCommand}`, service)
     throw refusal(`setting up br_netfilter failed (${error})`, fix)
-  })
-  return true
+  }
+  const what = `br_netfilter, also for each boot (${files.list})`
+  return [{ subject: 'kernel', action: ['load', what], run, undo: [removalOf(files)] }]
 }
 
-export async function restoreKernelUnlessNeeded(
-  setup: KernelSetup,
-  steps: StepReporter,
-): Promise<void> {
-  if (!findNeedForBridgeNetfilter(setup))
-    await restoreKernel({ config: setup.loaded.config, service: setup.service }, steps)
+/** The module stays until the next boot if a bridge may be filtered with it. */
+async function findMade({ loaded, service }: Host, recorded: readonly Undo[]): Promise<Undo[]> {
+  const files = bootFilesOf(loaded.config)
+  const hasFiles = Object.values(files).some((file) => existsSync(hostPath(file)))
+  const removals = [
+    ...(hasFiles && seesKernelConfiguration() ? [removalOf(files)] : []),
+    ...recorded,
+  ]
+  const onHost = (line: string) => async () => {
+    const error = await runOnHost(line, service)
+    if (error !== undefined) throw new UndoError(error)
+  }
+  const unloading: Undo = {
+    id: 'module br_netfilter',
+    subject: 'kernel',
+    action: ['remove', 'br_netfilter from the kernel'],
+    run: onHost(unloadCommand),
+  }
+  return [
+    ...removals.map((undo) => ({ ...undo, run: onHost(undo.command ?? 'true') })),
+    ...(removals.length > 0 && isBridgeNetfilterUnused() ? [unloading] : []),
+  ]
 }
 
-/** Undoes `prepareKernel`. The module stays until the next boot if a bridge may be filtered with it. */
-export async function restoreKernel(
-  { config, service }: { readonly config: Config; readonly service: Service | undefined },
-  steps: StepReporter,
-): Promise<void> {
-  const files = Object.values(bootFilesOf(config)).filter((file) => existsSync(hostPath(file)))
-  if (files.length === 0 || !seesKernelConfiguration()) return
-  const isUnused = isBridgeNetfilterUnused()
-  const what = `${isUnused ? 'br_netfilter from the kernel, and ' : ''}${files.join(' and ')}`
-  await steps.perform('kernel', ['remove', what], async () => {
-    const script = [`rm ${files.join(' ')}`, ...(isUnused ? [unloadCommand] : [])].join(' && ')
-    const error = await runOnHost(script, service)
-    if (error !== undefined)
-      steps.print('warning', `${script} failed (${error}): run it on the host`)
-  })
+/** Only the command runs on the host itself. A container checks through its view of the host's files. */
+function removalOf(files: BootFiles): Undo {
+  const paths = Object.values(files)
+  const { check = 'true' } = removalOfFiles('kernel', paths.map(hostPath))
+  return { ...removalOfFiles('kernel', paths), check }
 }
 
 const findNeedForBridgeNetfilter = ({
   loaded,
   features,
-}: KernelSetup): KernelModuleRequirement | undefined =>
+}: Host): KernelModuleRequirement | undefined =>
   // kube-proxy needs all bridges to be filtered, which is for the node's own setup to arrange.
   loaded.config.kubernetes
     ? undefined

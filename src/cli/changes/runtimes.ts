@@ -5,22 +5,23 @@
 
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
-import type { LoadedConfig } from '../../config/source.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { ContainerRuntime, RuntimeSetupPlan } from '../runtime.ts'
 import { exitCode } from '../session.ts'
-import type { StepReporter } from '../step-reporter.ts'
+import type { StepWork } from '../step-reporter.ts'
+import type { Host } from './area.ts'
+import type { Journal } from './journal.ts'
 
 export type DetectedRuntime = RuntimeSetupPlan & { readonly runtime: ContainerRuntime }
 
 export async function findRuntimes(
   config: Config,
   features: CliFeatures,
+  plan: 'planSetup' | 'planUpdate',
 ): Promise<DetectedRuntime[]> {
-  if (config.bridge === '') return []
   const found: DetectedRuntime[] = []
-  for (const runtime of await loadContainerRuntimes(features)) {
-    const setupPlan = await runtime.planSetup(config)
+  for (const runtime of config.bridge === '' ? [] : await loadContainerRuntimes(features)) {
+    const setupPlan = await runtime[plan]?.(config)
     if (setupPlan) found.push({ ...setupPlan, runtime })
   }
   return found
@@ -29,19 +30,22 @@ export async function findRuntimes(
 /** Runs each runtime's set-up command and reports the result. Returns the exit code. */
 export async function setUpContainerRuntimes(
   runtimes: readonly DetectedRuntime[],
-  { config }: LoadedConfig,
-  steps: StepReporter,
+  { loaded, steps }: Host,
+  journal: Journal,
 ): Promise<number> {
   let code: number = exitCode.success
-  for (const { runtime, ...setupPlan } of runtimes) {
-    if ('skipped' in setupPlan) steps.print(runtime.name, `left alone: ${setupPlan.skipped}`)
-    else if (steps.isDryRun)
-      steps.print(runtime.name, `would run starling ${setupPlan.command.join(' ')}`)
-    else {
-      const { isDone, text } = await runSubcommand(setupPlan.command, config)
-      steps.print(runtime.name, isDone ? text : `failed: ${text}`)
+  for (const { runtime, ...plan } of runtimes) {
+    if ('skipped' in plan) {
+      steps.print(runtime.name, `left alone: ${plan.skipped}`)
+      continue
+    }
+    const run: StepWork = async (reportAs) => {
+      const { isDone, text } = await runSubcommand(plan.command, loaded.config)
+      reportAs(isDone ? text : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }
+    if (plan.undo) await journal.record(plan.undo.area, plan.undo.entries)
+    await steps.perform(runtime.name, ['run', `starling ${plan.command.join(' ')}`], run)
   }
   return code
 }
