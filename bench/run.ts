@@ -12,7 +12,7 @@ import { tableOf } from './table.ts'
 /** These need only what released agents can do. */
 const comparable = [
   ...['announce', 'cold-start', 'join', 'scale', 'crowd', 'liveness', 'repair', 'memory'],
-  ...['allocate', 'cni', 'busy'],
+  ...['allocate', 'cni', 'busy', 'stalls'],
 ]
 
 await runMainWithCleanup(main)
