@@ -140,22 +140,15 @@ const settingsFilePathOf = (settings: readonly SettingInfo[]): string | undefine
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
     .find((path) => basename(path) !== kubernetesSettingsFileName)
 
-/**
- * Runs `change` under a lock on this host's settings. The lock is a listening socket, so it is released if the process
- * dies.
- */
-export async function withSettingsLock<T>(socket: string, change: () => Promise<T>): Promise<T> {
+/** Locks this host's settings and its journal. The lock is a listening socket, so it is released if the process dies. */
+export async function lockSettings(socket: string): Promise<Disposable> {
   const lock = createServer((connection) => connection.destroy())
   await listenOnSocket(lock, join(dirname(socket), 'edit'), '--socket', 0o600).catch((thrown) => {
     throw thrown instanceof SocketError && thrown.code === 'already-running'
       ? new CommandError('busy', "another command is changing this host's settings: wait for it")
       : new CommandError('unwritable', `cannot lock ${dirname(socket)}: run it as root`)
   })
-  try {
-    return await change()
-  } finally {
-    lock.close()
-  }
+  return { [Symbol.dispose]: () => lock.close() }
 }
 
 /**

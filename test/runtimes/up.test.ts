@@ -240,7 +240,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await second.sh('podman rm web; ip address del 10.64.0.9/24 dev eth0')
         await second.stopDaemon('agent', 'SIGKILL')
         await second.sh('starling down --delete-settings')
-        const left = `find /etc /usr/local/libexec /usr/lib/cni /var/lib -maxdepth 3; docker network ls; podman network ls
+        const left = `find /etc /usr/local /usr/lib/cni /var/lib -maxdepth 3 ! -path '/usr/local/bin/*'; docker network ls; podman network ls
         ip link; ip route; nft list ruleset; ufw status`
         assert.doesNotMatch(await second.sh(left), /starling|proto 83/i)
         await eventually(first, 'starling status || true', /0 other nodes/)

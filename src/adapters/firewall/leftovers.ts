@@ -53,17 +53,21 @@ export async function findFirewallLeftovers(
 /** The families whose policy has been set back to ACCEPT, and those in which no change of ours is left. */
 export type ForwardPolicyRemoval = Readonly<Record<'reopened' | 'undone', readonly Family[]>>
 
-/** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
+/**
+ * Removes all of the agent's tables and rules. `keepsPolicy` is for a host on which an agent of another name goes on
+ * forwarding. Rejects with a ProgramError on failure.
+ */
 export async function removeOwnFirewallRules(
   name: string,
   ownTables: readonly NftTableDefinition[],
+  { keepsPolicy = false } = {},
 ): Promise<ForwardPolicyRemoval> {
   // The accept rules go first, because one of the tables limits them.
   const installer = new ForwardRuleInstaller({ name, ownTables, writeTable: async () => undefined })
   await installer.remove()
   for (const table of ownTables) await removeTable(name, table)
   // Removing our other chains can make a table readable for iptables again.
-  const plans = await installer.remove({ undoesPolicy: true })
+  const plans = await installer.remove({ policy: keepsPolicy ? 'keep' : 'undo' })
   return {
     reopened: plans.flatMap(({ family, policy }) => (policy ? family : [])),
     undone: plans.flatMap(({ family, marker }) => (marker ? family : [])),

@@ -24,7 +24,10 @@ import { UndoError } from './journal.ts'
 export const agentTraces: Area = {
   async findMade(host, recorded) {
     const made: Undo[] = []
-    for (const undo of [...listAgentTraces(host.loaded.config), ...recorded]) {
+    const present = listAgentTraces(host.loaded.config)
+    // The present protocol comes last, because the policy of FORWARD goes with its rules.
+    const former = recorded.filter(({ id }) => !present.some((each) => each.id === id))
+    for (const undo of [...former, ...present]) {
       const protocol = /^rules (\d+)$/.exec(undo.id)?.[1]
       made.push(...(protocol ? await findRules(host, Number(protocol), 'for-good') : [undo]))
     }
@@ -70,13 +73,16 @@ async function findRules(
   const run = async () => {
     const tunnel = tunnelDeviceName(protocol)
     if (await hasLink(tunnel)) throw new UndoError(`${tunnel} would be open to everyone`)
-    const removal = await removeOwnFirewallRules(name, ownTables).catch((thrown) => {
-      const reason = errorMessageOf(thrown)
-      throw new UndoError([reason, adviceIfNftCrashed(reason)].filter(Boolean).join(': '))
-    })
+    const keepsPolicy = protocol !== config.protocol
+    const removal = await removeOwnFirewallRules(name, ownTables, { keepsPolicy }).catch(
+      (thrown) => {
+        const reason = errorMessageOf(thrown)
+        throw new UndoError([reason, adviceIfNftCrashed(reason)].filter(Boolean).join(': '))
+      },
+    )
     for (const family of removal.reopened)
       steps.print('firewall', `set the policy of IPv${family} FORWARD back to ACCEPT`)
-    if (duration === 'for-good' && protocol === config.protocol) clearForwardingMarker(removal)
+    if (duration === 'for-good') clearForwardingMarker(removal)
   }
   return [
     ...(filtersBridge ? [removalOfNetfilterFlags(config.bridge)] : []),

@@ -25,7 +25,7 @@ export interface Change {
   readonly undo?: readonly Undo[]
 }
 
-/** All of this but `run` is stored in the journal. */
+/** All of this but `isFound` and `run` is stored in the journal. */
 export interface Undo {
   readonly id: string
   readonly subject: string
@@ -34,6 +34,8 @@ export interface Undo {
   readonly check?: string
   /** A shell line that needs neither starling nor its settings. */
   readonly command?: string
+  /** True if starling has just seen the thing, and so need not run `check`. */
+  readonly isFound?: true
   /** What starling does in place of `command`. */
   readonly run?: StepWork
 }

@@ -43,7 +43,11 @@ export const firewall: Area = {
   async selectUnwanted(host, made) {
     // A port serves its need in whichever zone the firewall had to have it.
     const inAnyScope = (line: string) => line.replace(/ --permanent| --zone=\S+/g, '')
-    const possible = listPossibleUndos(needsOf(host), siteOf(host)).map(formatCommandLine)
+    const site = siteOf(host)
+    // What has served without `openForward` still does, and its replacement may not be open yet.
+    const possible = [site, { ...site, opens: false }]
+      .flatMap((each) => listPossibleUndos(needsOf(host), each))
+      .map(formatCommandLine)
     const wanted = new Set([reloadEntry.id, ...possible.map(inAnyScope)])
     const unwanted = made.filter(({ id }) => !wanted.has(inAnyScope(id)))
     // The journal's own reload stays, for the zones and policies that remain.

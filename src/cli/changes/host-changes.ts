@@ -52,6 +52,10 @@ export class HostChanges {
     return HostChanges.of(host, { isMainAgent })
   }
 
+  withSettings(loaded: Host['loaded']): HostChanges {
+    return new HostChanges({ ...this.#host, loaded }, this.journal)
+  }
+
   /** Throws before its first change if the kernel cannot serve the settings, so call it before anything else. */
   prepareKernel(): Promise<void> {
     return this.#apply('kernel')
@@ -73,8 +77,8 @@ export class HostChanges {
   }
 
   /** Call this only while no agent runs with other settings. What cannot be undone is left for the next command. */
-  async undoUnwanted(): Promise<void> {
-    for (const name of Object.keys(areas) as WantedArea[]) {
+  async undoUnwanted(names = Object.keys(areas) as readonly WantedArea[]): Promise<void> {
+    for (const name of names) {
       const unwanted = await areas[name].selectUnwanted(this.#host, await this.findMade(name))
       await this.journal.undo(name, unwanted)
       // A wider rule may have hidden the need for a narrower one.

@@ -70,8 +70,8 @@ export class Journal {
     }
   }
 
-  async #isDue({ check }: Undo): Promise<boolean> {
-    return check === undefined || (await this.#shell(check)) === undefined
+  async #isDue({ check, isFound }: Undo): Promise<boolean> {
+    return isFound || check === undefined || (await this.#shell(check)) === undefined
   }
 
   async #forget(area: AreaName, { id }: Undo): Promise<void> {

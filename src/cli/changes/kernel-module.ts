@@ -24,7 +24,7 @@ import { checkRequirement, listModuleRequirements } from '../doctor/kernel-check
 import type { Service } from '../service.ts'
 import { CommandError } from '../session.ts'
 import type { Area, Host } from './area.ts'
-import { type Change, removalOfFiles, type Undo } from './change.ts'
+import { type Change, commandThatOnlySays, removalOfFiles, type Undo } from './change.ts'
 import { UndoError } from './journal.ts'
 
 export const kernelModule: Area = {
@@ -75,6 +75,7 @@ async function findMade({ loaded, service }: Host, recorded: readonly Undo[]): P
     id: 'module br_netfilter',
     subject: 'kernel',
     action: ['remove', 'br_netfilter from the kernel'],
+    command: commandThatOnlySays('br_netfilter stays loaded until the next boot'),
     run: onHost(unloadCommand),
   }
   return [

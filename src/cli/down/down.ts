@@ -3,6 +3,7 @@
  * command is safe to repeat.
  */
 
+import { dirname } from 'node:path'
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
@@ -15,7 +16,9 @@ import { HostChanges } from '../changes/host-changes.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
+import { defaultSettingsPath } from '../service.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
+import { lockSettings } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
@@ -38,6 +41,9 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     args.filter((arg) => !commandFlags.includes(arg)),
     commandFlags,
     await findService(features),
+    printsJournal
+      ? (problem) => steps.print('warning', `ignored the settings: ${problem}`)
+      : undefined,
   )
   const { service, isMainAgent } = installation
   const host: Host = { loaded: installation, features, service, mayOpenFirewall: false, steps }
@@ -46,6 +52,8 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     process.stdout.write(await formatCompleteJournal(teardown))
     return exitCode.success
   }
+  using _lock =
+    service && !steps.isDryRun ? await lockSettings(installation.config.socket) : undefined
   if (isRulesOnly) await removeOnlyRules(teardown)
   else {
     await takeDown(teardown)
@@ -129,7 +137,7 @@ async function undoAreas(
 const incomplete = (): CommandError =>
   new CommandError(
     'not-removed',
-    'not everything was undone: fix what the warnings name, and run the command again',
+    `not everything was undone: fix what the warnings name, or delete its line from the journal in ${dirname(defaultSettingsPath)}, and run the command again`,
   )
 
 async function assertNetworkNotInUse(

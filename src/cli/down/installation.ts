@@ -26,18 +26,22 @@ export interface Installation extends InstalledAgent, Pick<LoadedConfig, 'settin
 
 /**
  * Determines the installed agent's settings and status. `commandFlags` lists the command's own flags, which are not
- * settings. Throws a CommandError on failure.
+ * settings. Throws a CommandError on failure. With `onInvalid`, it takes the defaults in place of invalid settings.
  */
 export async function findInstallation(
   schema: SettingsSchema,
   args: readonly string[],
   commandFlags: readonly string[],
   service: Service | undefined,
+  onInvalid?: (problem: string) => void,
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): LoadedConfig => {
     const loaded = loadConfig({ schema, args: words, env: given, commandFlags })
     if (loaded.ok) return loaded
-    throw new CommandError('usage', loaded.problems.map(formatConfigProblem).join('. '))
+    const problem = loaded.problems.map(formatConfigProblem).join('. ')
+    if (!onInvalid) throw new CommandError('usage', problem)
+    onInvalid(problem)
+    return load([], {})
   }
   const settingsOf = (words: readonly string[], variables: Environment, defaultPath = '') => {
     const named =

@@ -23,7 +23,7 @@ import {
 } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
-import { withSettingsLock } from '../settings-file.ts'
+import { lockSettings } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { fetchNodes } from '../up/running-agent.ts'
 import {
@@ -156,30 +156,28 @@ interface KeyFileWithAgentStatus extends ClusterKeyFile {
   readonly nodeId: string | undefined
 }
 
-function withKeyFile<T>(
+async function withKeyFile<T>(
   options: KeyCommandOptions,
   use: (state: KeyFileWithAgentStatus) => Promise<T>,
 ): Promise<T> {
   const { socket, dryRun } = options
-  const run = async (): Promise<T> => {
-    const file = await loadClusterKeyFile(options)
-    const readStatus = async () => {
-      const answer = await withApiClient(socket, fetchStatus)
-      if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
-      return answer
-    }
-    let status = file.isAgentRunning ? await readStatus() : undefined
-    // An earlier command may have been interrupted after writing a new key, but before notifying the agent.
-    const isInterrupted = file.changes.some(
-      ({ former }) => clusterKeyFromHex(former).id === status?.keyIds[0],
-    )
-    if (isInterrupted && !dryRun) {
-      await askAgentToReloadClusterKey(socket)
-      status = await readStatus()
-    }
-    return use({ ...file, socket, status, nodeId: status?.node ?? (await readOwnNodeId(file)) })
+  using _lock = dryRun ? undefined : await lockSettings(socket)
+  const file = await loadClusterKeyFile(options)
+  const readStatus = async () => {
+    const answer = await withApiClient(socket, fetchStatus)
+    if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
+    return answer
   }
-  return dryRun ? run() : withSettingsLock(socket, run)
+  let status = file.isAgentRunning ? await readStatus() : undefined
+  // An earlier command may have been interrupted after writing a new key, but before notifying the agent.
+  const isInterrupted = file.changes.some(
+    ({ former }) => clusterKeyFromHex(former).id === status?.keyIds[0],
+  )
+  if (isInterrupted && !dryRun) {
+    await askAgentToReloadClusterKey(socket)
+    status = await readStatus()
+  }
+  return await use({ ...file, socket, status, nodeId: status?.node ?? (await readOwnNodeId(file)) })
 }
 
 /**

@@ -17,13 +17,14 @@ import type { Service } from '../service.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
   findSettingsFile,
+  lockSettings,
   replaceFileKeepingPermissions,
   type SettingsFile,
-  withSettingsLock,
 } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import {
   isNetworkUp,
+  listDifferingKeys,
   pollStatusUntilNetworkIsUp,
   printNetworkStatus,
   waitUntilAgentAnswers,
@@ -47,10 +48,8 @@ export async function changeSettings(
     assignments,
     unset: options.unset ?? [],
   })
-  const run = () => applyEditsAndRestart(edits, options, steps)
-  const { code, needsRestart } = await (steps.isDryRun
-    ? run()
-    : withSettingsLock(options.socket, run))
+  using _lock = steps.isDryRun ? undefined : await lockSettings(options.socket)
+  const { code, needsRestart } = await applyEditsAndRestart(edits, options, steps)
   if (options.json)
     printJson({
       steps: steps.reported,
@@ -80,7 +79,7 @@ async function applyEditsAndRestart(
     steps,
   }
   const changes = HostChanges.forSettingsAt(file.path, host)
-  const former = changesForPresentSettings(file, host)
+  const former = changesForPresentSettings(file, changes)
   // A file that neither a service nor an agent reads may be meant for another host.
   const isFileInUse = file.service !== undefined || file.runningAgentSettings !== undefined
   if (isFileInUse) await changes.prepareKernel()
@@ -121,11 +120,15 @@ async function applyEditsAndRestart(
         await waitUntilAgentAnswers(socket, timeoutMs, polling)
       })
       .catch(orRollBack)
-  // Not earlier, because a rollback would need the old ports. Not later, because an old device may be in the way.
-  await changes.undoUnwanted()
+  // Without a restart, the agent may lack what somebody has written into the file by hand.
+  const hasAllSettings =
+    !isCurrent || listDifferingKeys(plan, file.runningAgentSettings ?? []).length === 0
+  // A former device may be in the way. The rest waits, because a rollback would need the former ports.
+  if (hasAllSettings) await changes.undoUnwanted(['agent'])
   const status = steps.isDryRun
     ? undefined
     : await pollStatusUntilNetworkIsUp(socket, timeoutMs, polling).catch(orRollBack)
+  if (hasAllSettings) await changes.undoUnwanted(['service', 'kernel', 'firewall'])
   if (status) printNetworkStatus(status, steps)
   const runtimes = await findRuntimes(plan.config, features, 'planUpdate')
   const code = await setUpContainerRuntimes(runtimes, host, changes.journal)
@@ -138,9 +141,12 @@ async function applyEditsAndRestart(
 }
 
 /** Undefined if the file is invalid, and the edits repair it. */
-function changesForPresentSettings(file: SettingsFile, host: Host): HostChanges | undefined {
+function changesForPresentSettings(
+  file: SettingsFile,
+  changes: HostChanges,
+): HostChanges | undefined {
   try {
-    return HostChanges.forSettingsAt(file.path, { ...host, loaded: file.load() })
+    return changes.withSettings(file.load())
   } catch (thrown) {
     if (thrown instanceof CommandError) return undefined
     throw thrown

@@ -9,7 +9,7 @@ import type { ProblemCode } from '../../core/vocabulary/note.ts'
 import { isFault } from '../../messages/status/problems.ts'
 import { summarizeStatus } from '../../messages/status/summary.ts'
 import { clusterKeyFromHex } from '../../wire/cluster-key.ts'
-import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
+import type { PeerInfo, SettingInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
 import { shellOf } from '../find-service.ts'
 import type { Service } from '../service.ts'
@@ -38,8 +38,21 @@ export async function isRunningWithPlannedSettings(
       'already-running',
       'an agent runs with settings of its own (starling config): stop it first; its routes stay',
     )
-  const running = new Map(answer.settings.map(({ key, values }) => [key, values.join()]))
-  const differing = settings
+  const differing = listDifferingKeys({ schema, settings }, answer.settings)
+  if (differing.length === 0) return true
+  const keys = formatShortList(differing)
+  throw new CommandError(
+    'already-running',
+    `the running agent differs from its settings in ${keys}: ${shellOf(service).restart}`,
+  )
+}
+
+export function listDifferingKeys(
+  { schema, settings }: Pick<UpCommandPlan, 'schema' | 'settings'>,
+  agentSettings: readonly SettingInfo[],
+): string[] {
+  const running = new Map(agentSettings.map(({ key, values }) => [key, values.join()]))
+  return settings
     .map(stringifySetting)
     .filter(
       ({ key }) =>
@@ -48,12 +61,7 @@ export async function isRunningWithPlannedSettings(
         (key !== 'name' && schema.fieldOf(key).group !== 'Process'),
     )
     .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
-  if (differing.length === 0) return true
-  const keys = formatShortList(differing.map(({ key }) => key))
-  throw new CommandError(
-    'already-running',
-    `the running agent differs from its settings in ${keys}: ${shellOf(service).restart}`,
-  )
+    .map(({ key }) => key)
 }
 
 /**

@@ -29,6 +29,7 @@ import { findService, shellOf } from '../find-service.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
 import type { Service } from '../service.ts'
 import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
+import { lockSettings } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { serviceEnvironmentFile } from '../systemd.ts'
 import {
@@ -152,6 +153,8 @@ async function bringUp(
   if (isRunningFromTarball()) await assertMayInstallTarball()
   const mayOpenFirewall = options.args.includes(openFirewallFlag)
   const host: Host = { loaded: plan, features, service, mayOpenFirewall, steps }
+  // Without a service, this may be a user who only prepares settings, and cannot create the lock.
+  using _lock = service && !steps.isDryRun ? await lockSettings(plan.config.socket) : undefined
   const changes = HostChanges.forSettingsAt(plan.path, host)
   await changes.prepareKernel()
   if (isRunningFromTarball()) await installTarball(steps, options.features)

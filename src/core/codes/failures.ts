@@ -44,7 +44,7 @@ export const failureDefinitions = {
   },
   busy: {
     meaning:
-      'Another starling set or starling key is running on this host, or other hosts have used up the limit on runs of starling status --cluster.',
+      'Another starling up, set, key or down is running on this host, or other hosts have used up the limit on runs of starling status --cluster.',
     fix: 'Wait, and try again.',
   },
   configured: {

@@ -54,6 +54,20 @@ test('the package takes back what it has changed', (t) =>
       },
     )
 
+    await t.test('a port that the running agent still uses stays open', async () => {
+      await host.sh('echo "port: 7881" >> /etc/starling/starling.yaml; starling set tunnel=always')
+      assert.deepEqual(await openPorts(), ['4790/udp', '7871/tcp'])
+      await host.sh("sed -i '/^port: 7881/d' /etc/starling/starling.yaml")
+    })
+
+    await t.test('up and down wait their turn', async () => {
+      const printed = await host.sh(`starling set logLevel=debug > output &
+        until [ -s output ]; do sleep .02; done; kill -STOP $!
+        timeout 20 starling up 2>&1 || true; timeout 20 starling down 2>&1 || true
+        kill -CONT $!; wait`)
+      assert.equal(printed.match(/another command is changing/g)?.length, 2, printed)
+    })
+
     await t.test(
       'apt remove keeps the node, and the next installation can still undo it',
       async () => {
@@ -69,13 +83,25 @@ test('the package takes back what it has changed', (t) =>
       },
     )
 
-    await t.test('a purge does with the journal alone, and names what it must leave', async () => {
+    await t.test('a purge goes by the host as it is, not as it was at the removal', async () => {
+      const saved = '/etc/starling/journal.removed'
+      // As if the tarball had opened another port since the removal.
+      await host.sh(`${up}; starling down --print-journal > earlier
+        starling set port=7881 --open-firewall; docker network rm starling
+        apt remove -y starling; mv earlier ${saved}; docker network create starling`)
+      assert.doesNotMatch(await host.sh('apt purge -y starling'), /cannot/)
+      assert.deepEqual(await openPorts(), [])
+      await host.sh(`docker network rm starling; ${install}`)
+    })
+
+    await t.test('a purge does without valid settings, and names what it must leave', async () => {
       await host.sh(`${up}; docker run -d --name web --network starling web sleep 1d
         echo 'port: many' >> /etc/starling/starling.yaml; touch /etc/starling/notes`)
       const printed = await host.sh('apt purge -y starling')
       assert.match(printed, /starling: cannot remove network starling \(.*active endpoints/)
       assert.match(printed, /starling: cannot remove starling0 \(containers still use it\)/)
       assert.match(printed, /starling: the agent's own firewall rules stay/)
+      assert.match(printed, /starling: ignored the settings: .*port/)
       assert.match(printed, /starling: kept \/etc\/starling\/notes/)
       assert.deepEqual(await openPorts(), [])
       assert.equal(await host.sh('ls /etc/starling; ip route show proto 83'), 'notes')

@@ -107,14 +107,15 @@ export class ForwardRuleInstaller {
   }
 
   /**
-   * Removes all rules, and with `undoesPolicy` our changes to the policy, which it returns. Does nothing if neither
-   * iptables nor nft is installed. Rejects with a ProgramError on failure.
+   * Removes all rules. With `policy`, it also removes the pass chain, and keeps or undoes our changes to the policy,
+   * which it returns. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError on failure.
    */
-  async remove({ undoesPolicy = false } = {}): Promise<NonNullable<TableChange['policy']>[]> {
+  async remove(
+    options: { policy?: 'keep' | 'undo' } = {},
+  ): Promise<NonNullable<TableChange['policy']>[]> {
     const { name } = this.#options
-    const policy = undoesPolicy
-      ? { markers: readMarkers(), expectsDocker: false, bridge: '' }
-      : undefined
+    const markers = options.policy === 'undo' ? readMarkers() : ({ 4: 'none', 6: 'none' } as const)
+    const policy = options.policy && { markers, expectsDocker: false, bridge: '' }
     const snapshot = await readFirewallSnapshot({ ...this.#options, desired: undefined, policy })
     const failures: unknown[] = []
     const changes = planChanges({ name, snapshot, state: undefined, written: this.#written })
@@ -123,7 +124,7 @@ export class ForwardRuleInstaller {
     await this.#apply(changes, failures)
     throwFirst(failures)
     await this.#options.writeTable(undefined)
-    throwFirst(undoesPolicy ? failuresOfPolicy(snapshot, []) : snapshot.failures)
+    throwFirst(policy ? failuresOfPolicy(snapshot, []) : snapshot.failures)
     return changes.flatMap((each) => each.policy ?? [])
   }
 

@@ -1,7 +1,6 @@
 /** Detects Docker for `starling up`, and removes starling's network for `starling down`. */
 
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { removalOfFiles, shellLine, type Undo } from '../../../cli/changes/change.ts'
 import {
@@ -105,10 +104,11 @@ async function findLeftovers({
 }: InstalledAgent<DockerSettings>): Promise<RuntimeCleanupPlan> {
   const host = dockerHostOf(config)
   const engine = createDockerClient(host)
-  const nameFile = networkNameFilePath(config.stateDir)
   const networks =
     isMainAgent || config.dockerPlugin ? await listStarlingNetworks(engine, config) : []
   const attached = await Promise.all(networks.map(engine.attachedContainers))
+  const stoppedIds = await Promise.all(networks.map(engine.stoppedContainerIds))
+  const stopped = await Promise.all(stoppedIds.flat().map(engine.inspectContainer))
   const keys = await findDaemonWideDnsSettings(status?.claims.map(({ gateway }) => gateway) ?? [])
   return {
     attachedContainers: attached.flat().map(({ name }) => name),
@@ -116,21 +116,18 @@ async function findLeftovers({
       keys !== undefined &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
     // The agent is the network's IPAM driver, and without it Docker would wait 15 s for each address.
-    networks: networks.map((name) => ({
-      ...removalOfNetwork({ host, name, driver: driverOf(config) }),
-      check: 'true',
-      async run(reportAs) {
-        const stopped = await Promise.all(
-          (await engine.stoppedContainerIds(name)).map(engine.inspectContainer),
-        )
-        await engine.removeNetwork(name)
-        await rm(nameFile, { force: true })
-        const names = formatShortList(stopped.map((each) => each.name))
-        if (names)
-          reportAs(`removed network ${name}; stopped containers cannot start without it: ${names}`)
-      },
-    })),
-    findPlugins: async () => (networks.length > 0 ? [] : [removalOfFiles('Docker', [nameFile])]),
+    networks: networks.map((name): Undo => {
+      const removal = removalOfNetwork({ host, name, driver: driverOf(config) })
+      // A purge thus names the network if it cannot ask Docker.
+      const check = `! ${shellLine('docker', '-H', host, 'version')} || ${removal.check}`
+      return { ...removal, check, isFound: true, run: () => engine.removeNetwork(name) }
+    }),
+    async findPlugins(steps) {
+      const names = formatShortList(stopped.map((each) => each.name))
+      if (names)
+        steps.print('warning', `stopped containers cannot start without that network: ${names}`)
+      return [removalOfFiles('Docker', [networkNameFilePath(config.stateDir)])]
+    },
   }
 }
 

@@ -67,5 +67,7 @@ const removalOfNetwork = (name: string): Undo => ({
   id: `podman ${name}`,
   subject: 'podman',
   action: ['remove', `network ${name}`],
+  check: `${shellLine('podman', 'network', 'inspect', '-f', '{{.Driver}}', name)} | grep -qx ${podmanDriverName}`,
+  isFound: true,
   command: shellLine('podman', 'network', 'rm', name),
 })

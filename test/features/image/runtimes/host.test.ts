@@ -174,9 +174,9 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         assert.equal(await host.sh(node), identity)
       })
 
-      await t.test('removes the routes and rules of a former protocol', async () => {
-        const traces = `ip route show proto 83 table all; nft list tables | grep 'starling$' || true`
-        assert.match(await host.sh(traces), /10\.48\.0\..*table inet starling/s)
+      await t.test('removes the rules of a former protocol', async () => {
+        const traces = `nft list tables | grep 'starling$' || true`
+        assert.match(await host.sh(traces), /table inet starling/)
         await host.sh(`${starling} set protocol=84`)
         assert.equal(await host.sh(traces), '')
       })

@@ -1,0 +1,57 @@
+/** Takes over the rules that 0.4.0 has added to firewalld, which its own list names only in part. */
+
+import assert from 'node:assert/strict'
+import { basename } from 'node:path'
+import { test } from 'node:test'
+import { withLab } from '../../e2e/lab.ts'
+import { DockerHost, makePackages } from '../docker-host.ts'
+
+const lastReleaseWithoutJournal = '09e0612'
+
+test('the journal takes over from a release without one', (t) =>
+  withLab('no-journal', async (lab) => {
+    const packages = await makePackages(lab, lastReleaseWithoutJournal)
+    assert.equal(packages.length, 2, 'this clone lacks the release: run git fetch --unshallow')
+    const [own, released] = packages.map((file) => `apt install -y ./${basename(file)}`)
+    const host = await DockerHost.createOn(await lab.addHost(), packages, 'firewalld')
+    await using _host = { [Symbol.asyncDispose]: () => host.remove() }
+    await host.boot()
+    const saved = 'cat /etc/firewalld/policies/*.xml /etc/firewalld/zones/*.xml 2>&1 || true'
+    await host.sh(`${released}
+      starling up --open-firewall --open-forward=false --allow-from 10.9.0.0/16 --dns-resolver none
+      ${own}; starling status --wait`)
+
+    await t.test('a dry run names the port that it would close', async () => {
+      assert.match(
+        await host.sh('starling set port=7881 --dry-run'),
+        /would run .*--remove-port=7871/,
+      )
+    })
+
+    await t.test('a policy stays while its replacement is only advised', async () => {
+      assert.doesNotMatch(await host.sh('starling set openForward=true --dry-run'), /--delete-/)
+    })
+
+    await t.test('the rule for a former allowFrom goes', async () => {
+      assert.match(await host.sh(saved), /10\.9\.0\.0/)
+      await host.sh('starling set allowFrom=10.8.0.0/16 --open-firewall')
+      for (const line of [saved, 'nft list table inet firewalld']) {
+        assert.match(await host.sh(line), /10\.8\.0\.0/)
+        assert.doesNotMatch(await host.sh(line), /10\.9\.0\.0/)
+      }
+    })
+
+    await t.test('a rule that cannot be queried stays in the journal', async () => {
+      const tool = '/usr/bin/firewall-offline-cmd'
+      await host.sh(`systemctl stop firewalld; mv ${tool} tool
+        printf '#!/bin/sh\\nexit 254\\n' > ${tool}; chmod +x ${tool}`)
+      await assert.rejects(host.sh('starling down'), /not everything was undone/)
+      await host.sh(`mv tool ${tool}`)
+    })
+
+    await t.test('down passes over what the operator has removed', async () => {
+      await host.sh('firewall-offline-cmd --delete-policy=starling-listed; starling down')
+      assert.doesNotMatch(await host.sh(saved), /starling|7871/)
+      assert.ok(!(await host.succeeds('ls /etc/starling/journal')))
+    })
+  }))
