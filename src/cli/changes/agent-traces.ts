@@ -90,7 +90,9 @@ async function findRules(
   ]
 }
 
-const rulesStay = commandThatOnlySays("the agent's own firewall rules stay until the next boot")
+const rulesStay = commandThatOnlySays(
+  "the agent's own firewall rules stay until the next boot, and so does IP forwarding",
+)
 
 const removalOfRules = (protocol: number): Undo => ({
   id: `rules ${protocol}`,

@@ -146,6 +146,9 @@ async function runSequence(host: DockerHost, installation: Installation): Promis
   const isBinding = (line: string) =>
     kind === 'image' && /^- rule .*firewalld.*"starling0"/.test(line)
   await assertAsBefore((line) => isBinding(line) || packaged.includes(line.split(' ')[2] ?? ''))
+  // Behind ufw, the policy of FORWARD is not starling's.
+  if (await host.succeeds('systemctl is-active firewalld'))
+    assert.equal(await host.sh('sysctl -n net.ipv6.conf.all.forwarding'), '0')
   if (kind === 'package') assert.doesNotMatch(await host.sh('dpkg --verify starling'), /\/etc\//)
 }
 
