@@ -36,6 +36,7 @@ import { isAllowFromSet } from '../../config/closed-by-default.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
+import { isTunnelOrWireguardDeviceName } from '../../core/text/device-names.ts'
 import { hostPath } from '../../ports/host-path.ts'
 import type { SettingInfo } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
@@ -210,7 +211,9 @@ export function guessUplink(
   seeds: readonly string[],
   bridge: string,
 ): string {
-  const useful = routes.filter(({ link }) => link !== '' && link !== 'lo' && link !== bridge)
+  const useful = routes.filter(
+    ({ link }) => !['', 'lo', bridge].includes(link) && !isTunnelOrWireguardDeviceName(link),
+  )
   for (const text of [...seeds, '192.0.2.1', '2001:db8::1']) {
     const address = parseAddress(text)
     const route = address && bestRoute(useful, address)

@@ -8,6 +8,7 @@ import { readDockerFacts } from '../../adapters/doctor/services.ts'
 import type { Config } from '../../config/derived.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
+import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { guessUplink } from '../doctor/gather.ts'
 
 /**
@@ -37,7 +38,8 @@ export async function guessHostAddresses(config: Config): Promise<string[]> {
   const routes = (await readRoutes()).routes.filter(
     ({ link }) => !/^(docker|podman|veth|br-)/.test(link),
   )
-  const uplink = config.interface ?? guessUplink(routes, config.seeds, config.bridge)
+  const seeds = config.seeds.flatMap((seed) => parseSeedEndpoint(seed)?.host ?? [])
+  const uplink = config.interface ?? guessUplink(routes, seeds, config.bridge)
   return (networkInterfaces()[uplink] ?? []).map(({ address }) => address)
 }
 

@@ -9,6 +9,9 @@ export const tunnelDeviceName = (protocol: number): string =>
 export const wireguardDeviceNameFor = (protocol: number): string =>
   `starling-w${protocolSuffix(protocol)}`
 
+export const isTunnelOrWireguardDeviceName = (link: string): boolean =>
+  /^starling-[xw]\d*$/.test(link)
+
 export const firewallTableName = (protocol: number): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 

@@ -91,6 +91,8 @@ test('the uplink is on the most specific route to a seed, else on the default ro
   assert.equal(guessUplink(routes, [], 'starling0'), 'eth0')
   assert.equal(guessUplink(routes.slice(1), [], 'starling0'), '', 'two of them')
   assert.equal(guessUplink(routes.slice(1, 2), [], 'starling0'), 'eth1')
+  const encrypted = [makeHostRoute('0.0.0.0/0', 'starling-w'), ...routes]
+  assert.equal(guessUplink(encrypted, [], 'starling0'), 'eth0')
 })
 
 test('routes are read as ip prints them, in words and in numbers', () => {
