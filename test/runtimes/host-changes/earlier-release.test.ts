@@ -54,4 +54,14 @@ test('the journal takes over from a release without one', (t) =>
       assert.doesNotMatch(await host.sh(saved), /starling|7871/)
       assert.ok(!(await host.succeeds('ls /etc/starling/journal')))
     })
+
+    await t.test("starling's zone stays while a policy of the operator names it", async () => {
+      // Only a host without Docker gets this zone.
+      await host.sh(`firewall-offline-cmd --new-zone=starling; firewall-offline-cmd --new-policy=mine
+        firewall-offline-cmd --policy=mine --add-ingress-zone=starling
+        printf 'firewall-cmd\\t--permanent\\t--delete-zone=starling' > /etc/starling/starling.firewall-undo`)
+      await assert.rejects(host.sh('starling down'), /a policy names it/)
+      await host.sh('firewall-offline-cmd --delete-policy=mine; starling down')
+      assert.doesNotMatch(await host.sh('firewall-offline-cmd --get-zones'), /starling/)
+    })
   }))
