@@ -177,7 +177,7 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
       await t.test('removes the rules of a former protocol', async () => {
         const traces = `nft list tables | grep 'starling$' || true`
         assert.match(await host.sh(traces), /table inet starling/)
-        await host.sh(`${starling} set protocol=84`)
+        await host.sh(`${starling} set protocol=90`)
         assert.equal(await host.sh(traces), '')
       })
 
