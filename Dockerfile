@@ -58,7 +58,7 @@ RUN set -eu; \
     mkdir -p /image/etc /image/tmp /image/usr/local/bin /image/run/starling /image/var/lib/starling /image/host; \
     ln -s ../run /image/var/run; \
     ln -s ../run /image/host/run; \
-    programs="$(command -v node) $(command -v chroot) /bin/sh /bin/cat /bin/rm /usr/bin/env"; \
+    programs="$(command -v node) $(command -v chroot) /bin/sh /bin/cat /usr/bin/env"; \
     for name in ip wireguard-go nft iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do \
         for each in "$name" "$name-save" "$name-restore"; do \
             if path=$(command -v "$each"); then programs="$programs $path"; fi; \

@@ -578,18 +578,22 @@ export function testKernelConformance(
 
     test('a pulled cable leaves a dead route', async () => {
       await applyChanges(add('172.16.4.0/22', '10.0.1.71'))
-      await host.externalEditor.setCarrier('off')
-      await log.waitForChange(
-        'the carrier',
-        (change) => change.type === 'link-changed' && !change.link.carrier,
-      )
+      // The kernel marks the routes a moment later. An earlier notification says nothing about that.
+      const setCarrier = async (state: 'on' | 'off') => {
+        log.clear()
+        await host.externalEditor.setCarrier(state)
+        await log.waitForChange(
+          `the carrier is ${state}`,
+          (change) =>
+            change.type === 'link-changed' &&
+            change.link.name === host.linkName &&
+            change.link.carrier === (state === 'on'),
+        )
+      }
+      await setCarrier('off')
       assert.equal((await routesTo('172.16.4.0/22')).length, 1)
       assert.equal(await lookUpRouteUsage('172.16.4.0/22', '172.16.4.1'), 'dead')
-      await host.externalEditor.setCarrier('on')
-      await log.waitForChange(
-        'its return',
-        (change) => change.type === 'link-changed' && change.link.carrier,
-      )
+      await setCarrier('on')
       assert.equal(await lookUpRouteUsage('172.16.4.0/22', '172.16.4.1'), 'ours')
     })
 
