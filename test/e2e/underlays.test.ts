@@ -206,6 +206,12 @@ test('doctor does not take an input policy for a network that drops packets', ()
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
     const [, { host }] = await startHostPair(lab, { lan: 1 })
+    // IPv6 fails on a new link until its link-local address is usable, so its path may have changed already.
+    for (const each of lab.hosts)
+      await until('both families are direct', async () =>
+        /IPv4 +direct .* works\n.*IPv6 +direct .* works/.test((await each.cli('peers')).stdout),
+      )
+    const earlier = new Set(lab.hosts.flatMap(({ logLines }) => logLines))
     await run(lab, { switchScript: scriptToDropTenPercentOfUdp })
     const pid = host.agentPid
     assert.ok(pid)
@@ -217,7 +223,9 @@ test('neither 10 % loss nor a starved agent changes a path', () =>
     }
     await waitUntilAllHealthy(lab)
     assert.deepEqual(
-      lab.hosts.flatMap(({ logLines }) => logLines.filter(({ code }) => code?.startsWith('path-'))),
+      lab.hosts
+        .flatMap(({ logLines }) => logLines)
+        .filter((line) => !earlier.has(line) && line.code?.startsWith('path-')),
       [],
     )
   }))
