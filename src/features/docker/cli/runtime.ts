@@ -1,6 +1,7 @@
 /** Detects Docker for `starling up`, and removes starling's network for `starling down`. */
 
 import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { removalOfFiles, shellLine, type Undo } from '../../../cli/changes/change.ts'
 import {
@@ -107,6 +108,8 @@ async function findLeftovers({
   const networks =
     isMainAgent || config.dockerPlugin ? await listStarlingNetworks(engine, config) : []
   const attached = await Promise.all(networks.map(engine.attachedContainers))
+  const nameFile = networkNameFilePath(config.stateDir)
+  const removeNameFile = () => rm(nameFile, { force: true })
   const stoppedIds = await Promise.all(networks.map(engine.stoppedContainerIds))
   const stopped = await Promise.all(stoppedIds.flat().map(engine.inspectContainer))
   const keys = await findDaemonWideDnsSettings(status?.claims.map(({ gateway }) => gateway) ?? [])
@@ -120,13 +123,17 @@ async function findLeftovers({
       const removal = removalOfNetwork({ host, name, driver: driverOf(config) })
       // A purge thus names the network if it cannot ask Docker.
       const check = `! ${shellLine('docker', '-H', host, 'version')} || ${removal.check}`
-      return { ...removal, check, isFound: true, run: () => engine.removeNetwork(name) }
+      const run = () => engine.removeNetwork(name).then(removeNameFile)
+      return { ...removal, check, isFound: true, run }
     }),
     async findPlugins(steps) {
       const names = formatShortList(stopped.map((each) => each.name))
       if (names)
         steps.print('warning', `stopped containers cannot start without that network: ${names}`)
-      return [removalOfFiles('Docker', [networkNameFilePath(config.stateDir)])]
+      // The image has no `rm`.
+      return networks.length > 0
+        ? []
+        : [{ ...removalOfFiles('Docker', [nameFile]), run: removeNameFile }]
     },
   }
 }
