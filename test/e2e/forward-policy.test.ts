@@ -7,6 +7,7 @@ import {
   addNeighbouringHosts,
   addressesBehindHost,
   canPingAddress,
+  networkBehindHost,
   reachableTargets,
 } from '../runtimes/neighbouring-hosts.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
@@ -73,6 +74,25 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await runShellCommand(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
     await startAgentWithoutEtc(host, dualStackPoolFlags)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
+  }))
+
+test('an announced network needs no rules until Docker starts, and then passes the policy', () =>
+  withLab('forward-announced', async (lab) => {
+    const host = await lab.addHost()
+    const peer = await lab.addHost()
+    const { neighbour } = await addNeighbouringHosts(lab, host)
+    const { plant } = addressesBehindHost
+    await runShellCommand(host, 'sysctl -qw net.ipv4.ip_forward=0')
+    await startAgentWithoutEtc(host, ['--next-hop', host.address, '--announce', networkBehindHost])
+    await peer.startAgent(['--seed', host.address])
+    await waitUntilReady([host, peer])
+    await until('the peer reaches the network', () => canPingAddress(peer, plant))
+    assert.doesNotMatch(await runShellCommand(host, 'nft list tables'), /starling-forward/)
+
+    await runShellCommand(host, addDocker.replace('ip_forward=0', 'ip_forward=1'))
+    await forwardShows(host, /-P FORWARD DROP.*STARLING-PASS/s)
+    assert.equal(await canPingAddress(peer, plant), true)
+    assert.equal(await canPingAddress(neighbour, plant), false)
   }))
 
 test('a relay passes the policy without openForward', () =>

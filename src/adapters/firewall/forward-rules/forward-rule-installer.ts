@@ -54,9 +54,11 @@ export class ForwardRuleInstaller {
     this.#options = options
   }
 
-  /** False if the firewall need not even be read. */
+  /** False if the firewall need not even be read. Announced prefixes alone need rules only to pass the policy. */
   hasWork(desired: DesiredForwardRules): boolean {
-    return this.#scopeOfPolicy(desired) !== undefined || needsForwardRules(desired)
+    return (
+      this.#scopeOfPolicy(desired) !== undefined || desired.opens || desired.allowFrom !== undefined
+    )
   }
 
   /** If one step fails, the others still run before the call rejects with a ProgramError or a TableMissingError. */
@@ -74,10 +76,7 @@ export class ForwardRuleInstaller {
     const needsTable =
       !isGuess &&
       needsForwardRules(desired) &&
-      (closes ||
-        isIncomplete(snapshot) ||
-        changes.some(({ wanted }) => wanted.jumps.length > 0) ||
-        (state.announced.length > 0 && mayGetDropPolicy(snapshot)))
+      (closes || isIncomplete(snapshot) || changes.some(hasJumps))
     // Before a table stops marking packets, the other chains must accept the marks of connections.
     const areChainsFirst =
       state.markCarrier === 'connection' &&
@@ -242,9 +241,9 @@ function failuresOfPolicy(snapshot: FirewallSnapshot, ofWrites: unknown[]): read
 const isIncomplete = ({ failures, hasNft }: FirewallSnapshot): boolean =>
   failures.length > 0 || !hasNft
 
-/** True if starling has set the policy of FORWARD to DROP, or will do so if Docker starts. */
-const mayGetDropPolicy = ({ forwarding }: FirewallSnapshot): boolean =>
-  Object.values(forwarding).some((change) => change === 'limited' || change === 'switched-on')
+/** True if packets reach a chain of ours, which relies on the marks of our table. */
+const hasJumps = ({ wanted, policy }: TableChange): boolean =>
+  wanted.jumps.length > 0 || Boolean(policy?.pass?.jumps.length)
 
 /** With `allowFrom`, containers wait for the table, so a failed write must not pass for a lesser fault. */
 const asMissingTable = (thrown: unknown, { allowFrom }: DesiredForwardRules): unknown =>
