@@ -20,6 +20,11 @@ const port = 7871
 
 type CounterName = 'leaked' | 'reported' | 'plaintext'
 
+interface HostSample {
+  readonly digest: string | undefined
+  readonly cpuMs: number
+}
+
 export class ResourceUsageSampler {
   readonly #cluster: ChaosCluster
   /** Stops sampling. Rejects if any sample failed. */
@@ -58,7 +63,10 @@ export class ResourceUsageSampler {
       `ip saddr ${chaosAddressPool} counter`,
       `ip daddr ${chaosAddressPool} counter`,
     )
-    return new ResourceUsageSampler(cluster, { leaked, reported, plaintext })
+    const sampler = new ResourceUsageSampler(cluster, { leaked, reported, plaintext })
+    // Without the state from before the first fault, an agent that ends at once would go unnoticed.
+    await sampler.#sampleHosts()
+    return sampler
   }
 
   async #sample({
@@ -67,10 +75,7 @@ export class ResourceUsageSampler {
     plaintext,
   }: Readonly<Record<CounterName, NftCounters>>): Promise<void> {
     const cluster = this.#cluster
-    const pids = await cluster.agentPids()
-    const answers = await Promise.all(
-      cluster.hosts.map((host) => this.#sampleHost(host, pids.get(host.agentContainerName) ?? 0)),
-    )
+    const answers = await this.#sampleHosts()
     const used = process.cpuUsage(this.#runnerCpu)
     this.#runnerCpu = process.cpuUsage()
     cluster.report({
@@ -88,10 +93,15 @@ export class ResourceUsageSampler {
     })
   }
 
-  async #sampleHost(
-    host: ChaosHost,
-    pid: number,
-  ): Promise<{ digest: string | undefined; cpuMs: number }> {
+  async #sampleHosts(): Promise<HostSample[]> {
+    const cluster = this.#cluster
+    const pids = await cluster.agentPids()
+    return Promise.all(
+      cluster.hosts.map((host) => this.#sampleHost(host, pids.get(host.agentContainerName) ?? 0)),
+    )
+  }
+
+  async #sampleHost(host: ChaosHost, pid: number): Promise<HostSample> {
     const status = await host.callApi('Status', {}, sampleIntervalMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
     const usedMs = readProcessMetric(pid, cpuTimeMs)

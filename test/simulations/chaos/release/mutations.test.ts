@@ -37,16 +37,10 @@ interface MutationCase {
 }
 
 const mutationCases: Readonly<Record<string, MutationCase>> = {
-  'agents end by themselves': {
+  'an agent ends, and no schedule says so': {
     checker: 'crash',
     fault: 'freeze-agent',
-    changes: [
-      {
-        file: 'src/daemon/wiring.ts',
-        from: 'export const wallClockOffsetMs = Date.now() - systemClock.now()',
-        to: 'setTimeout(() => process.exit(1), 20_000)\nexport const wallClockOffsetMs = Date.now() - systemClock.now()',
-      },
-    ],
+    sabotage: killSecondAgent,
   },
   'leases are not read back': {
     checker: 'lease',
@@ -135,6 +129,13 @@ for (const [name, mutation] of Object.entries(mutationCases))
 async function flushRoutes({ hosts: [host] }: ChaosCluster): Promise<void> {
   await sleep(3_000)
   await host?.ip('route flush proto 83')
+}
+
+/** The schedule's own fault hits the first host. */
+async function killSecondAgent({ hosts: [, host] }: ChaosCluster): Promise<void> {
+  const pid = await host?.agentPid()
+  assert.ok(pid, 'the agent runs')
+  process.kill(pid, 'SIGKILL')
 }
 
 async function runMutationCase({
