@@ -120,7 +120,10 @@ export function buildAgentConfig(deps: CoreDeps): AgentConfig {
           isKeyProven: verifyWireguardKeyOwnership,
         },
       }),
-    hasSeeds: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
+    // A node that has left and joined again also knows its own tombstone, which leads to no peer.
+    hasSeeds:
+      config.seeds.length > 0 ||
+      snapshot.known.some(({ entry, remainMs }) => remainMs > 0 && entry.body.origin !== keys.id),
     stateMachines: features.stateMachines,
     offChecks: features.offChecks,
     featureTables: features.ownTables.filter((table) => !baseNftTables.includes(table)),
