@@ -29,6 +29,8 @@ async function startAgent(args: readonly string[], loadFeatures: FeatureLoader):
     console.error(`starling: ${memoryError}`)
     return 1
   }
+  if (args.includes('--dry-run'))
+    (await import('./cli/standard-output.ts')).guardStandardOutput(['agent'])
   const { runAgentCommand } = await import('./daemon/agent-command.ts')
   // By the time `runAgentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below,
   // so that handles left open by libraries cannot keep the process alive.

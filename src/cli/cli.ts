@@ -15,9 +15,10 @@ import { addExamples, parseExamples } from './examples.ts'
 import { type CliFeatures, loadFeatureCommands } from './feature.ts'
 import { helpLayout, wrapHelpParagraph } from './help-layout.ts'
 import { exitCode, parseJsonFlag, reportFailure } from './session.ts'
+import { guardStandardOutput } from './standard-output.ts'
 
 export async function runCli(args: readonly string[], features: CliFeatures): Promise<number> {
-  exitQuietlyOnBrokenPipe()
+  guardStandardOutput(args)
   try {
     return await runCommand(args, features)
   } catch (thrown) {
@@ -102,10 +103,10 @@ export async function createProgram(
     .description('Undo up: leave the cluster, and remove service, networks, bridge and rules.')
     .option(
       '--delete-settings',
-      "also remove the settings, the cluster's key and the node's identity",
+      "also remove the node's identity, and the settings and key that starling wrote",
     )
     .option('--rules-only', "remove only a stopped agent's firewall rules, and stay in the cluster")
-    .option('--print-journal', 'print how to undo each change without starling, and change nothing')
+    .option('--print-journal', 'print all that apt purge would undo, and change nothing')
     .option('--dry-run', 'print what it would do, and change nothing')
     .option('--json', 'print JSON')
     .helpGroup('Agent:')
@@ -147,12 +148,4 @@ export async function createProgram(
   addHelpCommands(registrationContext)
   addExamples(program, parseExamples(featureCommands))
   return program
-}
-
-/** Exits quietly on EPIPE, so that `starling routes | head` does not print an error. */
-function exitQuietlyOnBrokenPipe(): void {
-  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'EPIPE') process.exit(exitCode.success)
-    throw error
-  })
 }
