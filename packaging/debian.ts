@@ -4,7 +4,6 @@ import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
   chmod,
-  copyFile,
   cp,
   lstat,
   mkdir,
@@ -188,7 +187,10 @@ async function addControl(
   await writeFile(at('control'), control.map(([name, value]) => `${name}: ${value}\n`).join(''))
   await writeFile(at('conffiles'), '/etc/default/starling\n/etc/ufw/applications.d/starling\n')
   for (const script of ['preinst', 'postinst', 'prerm', 'postrm']) {
-    await copyFile(join(project, 'packaging/debian', script), at(script))
+    // postrm runs when the package's files are gone.
+    const functions = await text(project, 'undo-journal.sh')
+    const code = (await text(project, script)).replace('. ./undo-journal.sh\n', () => functions)
+    await writeFile(at(script), code)
     await chmod(at(script), 0o755)
   }
   await writeFile(at('md5sums'), await sums(root, installed))

@@ -14,14 +14,19 @@ systemctl disable --quiet starling.service || true
 cd $home/installed
 for file in etc/*/* etc/*/*/* etc/*/*/*/*; do
     [ -f "$file" ] && [ -f "/$file" ] || continue
-    if [ "$(cat "$file")" = "$(cat "/$file")" ]; then rm "/$file"; else echo "kept /$file, which has been edited"; fi
+    ours=$(sha256sum < "$file")
+    if [ ! -L "/$file" ] && [ "$ours" = "$(sha256sum < "/$file")" ]; then rm "/$file"; else echo "kept /$file, which has been edited"; fi
 done
 cd /
 [ "$(readlink /usr/local/bin/starling)" != $home/bin/starling ] || rm /usr/local/bin/starling
-while read -r file; do rm -f "$home/$file"; done < $home/installed/files
+while read -r file; do
+    case /$file/ in // | */../*) continue ;; esac
+    rm -f "$home/$file"
+    case $file in */*) (cd $home && rmdir -p "${file%/*}" 2> /dev/null) || true ;; esac
+done < $home/installed/files
 [ ! -L $home/starling ] || rm $home/starling
-rm -rf $home/installed $home/dist/cache /var/cache/starling
-find $home -depth -type d -empty -delete || true
+rm -rf --one-file-system $home/installed $home/dist/cache /var/cache/starling
+rmdir $home/dist $home 2> /dev/null || true
 [ ! -e $home ] || echo "kept $home, which has other files"
 rmdir /var/lib/starling /run/starling/shared/labels /run/starling/shared /run/starling /etc/systemd/system/docker.service.d 2> /dev/null || true
 if [ -d /run/systemd/system ]; then

@@ -5,11 +5,11 @@ import { matchesGlob } from 'node:path'
 import { type Durations, secondsOf } from './durations.ts'
 import { tierOf } from './tiers.ts'
 
-export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
+export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]
 
 /**
  * The files of the fixed set with the main case of each part of the product. A file here costs every run its whole
- * duration, twelve times as much as in a slice, so name the shortest one that shows the part working.
+ * duration, thirteen times as much as in a slice, so name the shortest one that shows the part working.
  */
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['netlink', 'test/adapters/netlink/{conformance,host,routes}.test.ts'],
@@ -51,36 +51,38 @@ const shortSecondsMax = 10
  */
 export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/deploy/debian.test.ts', 1],
-  ['test/features/compose/runtimes/second-day.test.ts', 1],
   ['test/features/image/runtimes/host.test.ts', 1],
+  ['test/runtimes/host-changes/package.test.ts', 1],
   ['test/features/compose+labels/runtimes/traefik.test.ts', 2],
   ['test/features/fast-path+policy+services/e2e/security.test.ts', 2],
-  ['test/features/image/runtimes/cluster.test.ts', 2],
   ['test/e2e/attacks-by-record.test.ts', 3],
   ['test/features/compose/runtimes/drawn.test.ts', 3],
-  ['test/runtimes/host-changes/package.test.ts', 3],
+  ['test/features/services/e2e/lan.test.ts', 3],
   ['test/e2e/tunnel.test.ts', 4],
   ['test/simulations/chaos/e2e/all-faults.test.ts', 4],
   ['test/e2e/encryption.test.ts', 5],
+  ['test/features/image/runtimes/cluster.test.ts', 5],
   ['test/runtimes/forward-policy.test.ts', 5],
   ['test/e2e/forward-dropped.test.ts', 6],
   ['test/features/kubernetes/runtimes/kubernetes-nodes.test.ts', 6],
   ['test/runtimes/existing-workloads.test.ts', 6],
   ['test/e2e/intermediate-releases.test.ts', 7],
+  ['test/e2e/missing-modules.test.ts', 7],
   ['test/features/kubernetes/runtimes/kubernetes-upgrade.test.ts', 7],
   ['test/native/sanitizers.test.ts', 7],
-  ['test/features/cni+policy+services/runtimes/projects.test.ts', 8],
+  ['test/runtimes/host-changes/firewalld.test.ts', 8],
   ['test/runtimes/set-and-key-rotation.test.ts', 8],
   ['test/e2e/key-advice.test.ts', 9],
-  ['test/features/services/e2e/lan.test.ts', 9],
   ['test/runtimes/host-changes/sequences.test.ts', 9],
-  ['test/e2e/missing-modules.test.ts', 10],
   ['test/features/docker/e2e/docker.test.ts', 10],
   ['test/runtimes/firewalls.test.ts', 10],
+  ['test/features/compose/runtimes/second-day.test.ts', 11],
   ['test/features/fast-path+policy+services/e2e/pods.test.ts', 11],
   ['test/features/image/runtimes/other-tools.test.ts', 11],
   ['test/e2e/underlays.test.ts', 12],
   ['test/features/compose/runtimes/sequences.test.ts', 12],
+  ['test/features/cni+policy+services/runtimes/projects.test.ts', 13],
+  ['test/runtimes/host-changes/removal.test.ts', 13],
 ])
 
 export interface Division {

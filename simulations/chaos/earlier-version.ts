@@ -40,6 +40,9 @@ export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0
 /** Version 0.4.0, whose `starling compose` tells an internal service by its MAC address. */
 export const firstReleaseWithCompose = '09e0612f7c8e0949e66db29926ebae8875b88755'
 
+/** Version 0.5.0, whose journal has shell commands. */
+export const commitOfVersion050 = 'e9f2e03760f2efa2af829ff98f98b5b2f4a9c2ce'
+
 /** All released versions, the latest first. */
 export const commitsOfPastReleases = [
   firstReleaseWithCompose,

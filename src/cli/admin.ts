@@ -1,9 +1,10 @@
 /** Creates, shows and installs the operator's credentials. The private key never leaves the operator's machine. */
 
 import { randomBytes } from 'node:crypto'
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import { createNewFileAtomically } from '../adapters/host/atomic-file.ts'
 import {
   type Certificate,
   credentialLimits,
@@ -73,10 +74,7 @@ export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<
   const file = join(dir, 'key')
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 })
-    await writeFile(file, formatOperatorKeyFile({ cluster, key, seed }), {
-      flag: 'wx',
-      mode: 0o600,
-    })
+    await createNewFileAtomically(file, formatOperatorKeyFile({ cluster, key, seed }), 0o600)
   } catch (thrown) {
     const alreadyExists = (thrown as NodeJS.ErrnoException).code === 'EEXIST'
     const message = alreadyExists
@@ -352,8 +350,8 @@ async function runSigningCommand(
   if (options.out === undefined) process.stdout.write(printed)
   else {
     try {
-      // Mode 0600 because the output may contain a secret token. `wx` refuses to overwrite an existing file.
-      await writeFile(options.out, printed, { flag: 'wx', mode: 0o600 })
+      // Mode 0600 because the output may contain a secret token.
+      await createNewFileAtomically(options.out, printed, 0o600)
     } catch (thrown) {
       return reportFailure(options, 'unwritable', `cannot write ${options.out}: ${String(thrown)}`)
     }

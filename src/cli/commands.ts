@@ -120,13 +120,16 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
   ).action(run(importActionCommands, 'resyncCommand'))
-  // Hidden from the help, because it is run by starling's installed package, not by users.
+  // Hidden from the help, because they are run by starling's installed package, not by users.
   program
     .command('limit-forwarding', { hidden: true })
     .addArgument(
       new Argument('<occasion>').choices(['before-docker', 'after-docker', 'after-upgrade']),
     )
     .action(run(() => import('./limit-forwarding.ts'), 'limitForwarding'))
+  program
+    .command('migrate', { hidden: true })
+    .action(run(() => import('./migrations/migrate.ts'), 'migrate'))
 }
 
 const dryRunText = 'print what it would do, and change nothing'

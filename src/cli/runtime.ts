@@ -5,7 +5,7 @@ import { delimiter, join } from 'node:path'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
-import type { Undo } from './changes/change.ts'
+import type { Change, Entry, Undo } from './changes/entry.ts'
 import type { StepReporter } from './step-reporter.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
@@ -29,6 +29,8 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
    * CodedError on failure.
    */
   findLeftovers(agent: InstalledAgent<FeatureFields>): Promise<RuntimeCleanupPlan>
+  /** Returns undefined if the runtime has no such network of starling's. */
+  planNetworkRemoval?(network: Entry<'network'>, config: Config): Promise<Change | undefined>
 }
 
 /**
@@ -38,7 +40,9 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
 export type RuntimeSetupPlan =
   | {
       readonly command: readonly string[]
-      readonly undo?: { readonly area: 'networks' | 'plugins'; readonly entries: readonly Undo[] }
+      readonly entries?: readonly Entry[]
+      /** `networks` for what only a running agent can remove. */
+      readonly area?: 'networks'
     }
   | { readonly skipped: string }
 
@@ -57,7 +61,7 @@ export interface RuntimeCleanupPlan {
   /** A reason why `starling down` must refuse to proceed, other than the containers in `attachedContainers`. */
   readonly obstacle?: string | false
   /** The networks whose removal needs a running agent. */
-  readonly networks?: readonly Undo[]
+  readonly networks?: readonly Entry[]
   /** Returns the rest. Called after the agent has exited, so that the agent cannot recreate any of it. */
   findPlugins?(steps: StepReporter): Promise<Undo[]>
 }

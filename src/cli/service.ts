@@ -4,7 +4,7 @@ import type { Config } from '../config/derived.ts'
 import type { Environment } from '../config/environment.ts'
 import type { LoadedConfig } from '../config/source.ts'
 import { parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
-import type { Change, Undo } from './changes/change.ts'
+import type { Change, Undo } from './changes/entry.ts'
 import type { StepAction, StepReporter } from './step-reporter.ts'
 
 export const defaultSettingsPath = '/etc/starling/starling.yaml'
@@ -23,6 +23,8 @@ export interface Service {
   readonly restartAction: StepAction
   /** Replaces an agent of another version with this version. */
   upgrade?(plan: ServicePlan, steps: StepReporter): Promise<void>
+  /** What makes the service read the settings at `path`. */
+  findMissingLink?(path: string): Change[]
   /** What the agent needs on the host before it starts with these settings. These three are as in `Area`. */
   findMissing(config: Config): Promise<Change[]>
   /** Includes what `start` has made. */

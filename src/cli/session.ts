@@ -1,5 +1,6 @@
 /** Shared plumbing for commands: calls the agent, prints the result and determines the exit code. */
 
+import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
 import { toPrintable } from '../core/text/printable.ts'
@@ -26,6 +27,14 @@ export const wrapWriteErrors = (path: string, write: () => Promise<void>): Promi
   write().catch((thrown) => {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
+  })
+
+/** Returns no text if the file is missing, or if another user runs an agent of their own. */
+export const readRootsFile = (path: string): Promise<string> =>
+  readFile(path, 'utf8').catch((thrown) => {
+    const code = errorCodeOf(thrown)
+    if (code === 'ENOENT' || process.getuid?.() !== 0) return ''
+    throw new CommandError('unreadable', `cannot read ${path} (${code}): check its disk`)
   })
 
 export interface CommonOptions {

@@ -1,10 +1,8 @@
 /** Finds the settings file that `starling set` and `starling key` edit, and refuses edits that would have no effect. */
 
 import { existsSync } from 'node:fs'
-import { realpath, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
-import { overwriteFile, replaceFileAtomically } from '../adapters/host/atomic-file.ts'
 import { readStoredPools } from '../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../api/client.ts'
 import { listenOnSocket, SocketError } from '../api/socket.ts'
@@ -13,7 +11,6 @@ import { type Environment, parseSettingsFromEnvironment } from '../config/enviro
 import { configFileEnvVarName, environmentVariableOf, flagNameOf } from '../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../config/schema.ts'
 import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
-import { errorCodeOf } from '../ports/errors.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
 import type { SettingInfo } from '../wire/proto/starling.ts'
 import { findService } from './find-service.ts'
@@ -149,41 +146,4 @@ export async function lockSettings(socket: string): Promise<Disposable> {
       : new CommandError('unwritable', `cannot lock ${dirname(socket)}: run it as root`)
   })
   return { [Symbol.dispose]: () => lock.close() }
-}
-
-/**
- * Returns the temporary path for an atomic write. The name is fixed, so that repeated crashes cannot leave many copies
- * of a secret key behind.
- */
-export const temporaryFilePathOf = (path: string): string => `${path}.draft`
-
-/**
- * Replaces a file atomically, with the mode and owner of `referenceFile`. If `path` is a symbolic link, replaces its
- * target. A file that is a mount point cannot be replaced, and is overwritten.
- */
-export async function replaceFileKeepingPermissions(
-  path: string,
-  contents: string | Buffer,
-  referenceFile = path,
-): Promise<void> {
-  try {
-    const target = existsSync(path) ? await realpath(path) : path
-    const { mode, uid, gid } = await stat(referenceFile)
-    await replaceFileAtomically(target, contents, mode & 0o777, temporaryFilePathOf(target), {
-      uid,
-      gid,
-    }).catch((thrown) => {
-      // A writable file can also be mounted into a read-only directory.
-      if (!['EBUSY', 'EROFS'].includes(errorCodeOf(thrown))) throw thrown
-      return overwriteFile(target, contents)
-    })
-  } catch (thrown) {
-    if (errorCodeOf(thrown) === 'EROFS')
-      throw new CommandError(
-        'unwritable',
-        `cannot write ${path}, because it is mounted read-only: mount it writable, or change it where it comes from`,
-      )
-    const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
-    throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
-  }
 }

@@ -30,8 +30,6 @@ const pastTense = {
 
 export type StepAction = readonly [verb: keyof typeof pastTense, object: string]
 
-export const isStepVerb = (word: string): word is StepAction[0] => Object.hasOwn(pastTense, word)
-
 /** Does a step's work. It calls `reportAs` if the result is not simply that the action was done. */
 export type StepWork = (reportAs: (text: string) => void) => Promise<unknown>
 

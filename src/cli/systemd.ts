@@ -2,17 +2,25 @@
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { appendFile, mkdir } from 'node:fs/promises'
+import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { parseEnv, promisify } from 'node:util'
 import { readFileAsHostFact, readProgramOutput } from '../adapters/doctor/fact.ts'
 import { isServiceStartedAtBoot } from '../adapters/doctor/next-boot.ts'
 import { listLegacyIptablesTables } from '../adapters/firewall/iptables-variants.ts'
-import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
+import { createNewFileAtomically, draftPathOf } from '../adapters/host/atomic-file.ts'
+import { isFileAsWritten } from '../adapters/host/own-files.ts'
 import type { Environment } from '../config/environment.ts'
 import { configFileEnvVarName } from '../config/names.ts'
 import { errorMessageOf } from '../ports/errors.ts'
-import { type Change, removalOfFiles, type Undo } from './changes/change.ts'
+import {
+  type Change,
+  type Entry,
+  entriesForNewDirectories,
+  fileEntry,
+  isEntry,
+} from './changes/entry.ts'
+import { replaceFileKeepingPermissions } from './replace-file.ts'
 import { lastErrorIn, type OperatorCommands, type Service } from './service.ts'
 import { CommandError, wrapWriteErrors } from './session.ts'
 
@@ -41,26 +49,19 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
     shell: commandsOnHost,
     canRunHostPrograms: true,
     restartAction: ['run', commandsOnHost.restart],
+    findMissingLink: (path) => (environment[configFileEnvVarName] ? [] : [linkToSettings(path)]),
     findMissing: async () =>
-      (await usesLegacyIptables()) && !existsSync(dropInPath) ? [legacyIptablesDropIn] : [],
+      (await usesLegacyIptables()) && !existsSync(dropInPath) ? [creationOfDropIn()] : [],
     findMade: async () => [
       ...((await isActiveOrEnabled()) ? [disabling] : []),
-      ...(existsSync(dropInPath) ? [removalOfDropIn] : []),
+      // The text says that starling has written it.
+      ...(isFileAsWritten(dropIn) ? [{ ...dropIn, subject: 'service' }, dropInDirectory] : []),
     ],
     async selectUnwanted(made) {
-      const dropIns = made.filter(({ id }) => id === removalOfDropIn.id)
+      const dropIns = made.filter(isEntry)
       return dropIns.length > 0 && (await usesLegacyIptables()) ? [] : dropIns
     },
-    async start({ path, isRunning }, steps) {
-      if (path && !environment[configFileEnvVarName])
-        await steps.perform(
-          'service',
-          ['add', `${configFileEnvVarName} to ${serviceEnvironmentFile}`],
-          () =>
-            wrapWriteErrors(serviceEnvironmentFile, () =>
-              appendFile(serviceEnvironmentFile, `\n${configFileEnvVarName}=${path}\n`),
-            ),
-        )
+    async start({ isRunning }, steps) {
       if (!isRunning || (!isServiceStartedAtBoot() && (await isActiveOrEnabled())))
         await steps.perform('service', ['run', startCommand.join(' ')], () =>
           runServiceCommand(startCommand, 'start'),
@@ -74,8 +75,25 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
   }
 }
 
-const disabling: Undo = {
-  id: 'starling.service',
+function linkToSettings(settingsPath: string): Change {
+  const path = serviceEnvironmentFile
+  const text = `${configFileEnvVarName}=${settingsPath}`
+  const addition = Buffer.from(`\n${text}\n`)
+  return {
+    subject: 'service',
+    action: ['add', `${configFileEnvVarName} to ${path}`],
+    entries: [{ kind: 'line', path, text }],
+    // An append could stop in the middle of the line.
+    run: async () =>
+      existsSync(path)
+        ? replaceFileKeepingPermissions(path, Buffer.concat([await readFile(path), addition]))
+        : wrapWriteErrors(path, () =>
+            createNewFileAtomically(path, addition, 0o644, draftPathOf(path)),
+          ),
+  }
+}
+
+const disabling: Change = {
   subject: 'service',
   action: ['disable', 'starling.service'],
   run: () => runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
@@ -90,24 +108,22 @@ ExecStartPre=+/bin/touch /run/xtables.lock
 ReadWritePaths=-/run/xtables.lock
 `
 
-const removalOfDropIn: Undo = {
-  ...removalOfFiles('service', [dropInPath]),
-  // The directory stays if it has drop-ins of the operator.
-  command: `rm ${dropInPath} && { rmdir ${dirname(dropInPath)}; systemctl daemon-reload; }`,
-}
+const dropIn = fileEntry(dropInPath, dropInText)
 
-const legacyIptablesDropIn: Change = {
+const dropInDirectory: Entry = { kind: 'directory', path: dirname(dropInPath), subject: 'service' }
+
+const creationOfDropIn = (): Change => ({
   subject: 'service',
   action: ['write', dropInPath],
-  undo: [removalOfDropIn],
+  entries: [dropIn, ...entriesForNewDirectories(dirname(dropInPath))],
   async run() {
     await wrapWriteErrors(dropInPath, async () => {
       await mkdir(dirname(dropInPath), { recursive: true })
-      await replaceFileAtomically(dropInPath, dropInText, 0o644)
+      await createNewFileAtomically(dropInPath, dropInText, 0o644, draftPathOf(dropInPath))
     })
     await reloadSystemdAndRestartService()
   },
-}
+})
 
 async function usesLegacyIptables(): Promise<boolean> {
   const version = await readProgramOutput('iptables', '--version')
@@ -144,10 +160,13 @@ export async function findUnitFilePath(): Promise<string | undefined> {
   return (shown.isKnown && shown.value.trim()) || undefined
 }
 
+export const reloadSystemd = async (): Promise<void> =>
+  hasSystemd() ? runServiceCommand(['systemctl', 'daemon-reload'], 'load') : undefined
+
 /** Reloads systemd's units, and restarts the agent if it is running. */
 export async function reloadSystemdAndRestartService(): Promise<void> {
   if (!hasSystemd()) return
-  await runServiceCommand(['systemctl', 'daemon-reload'], 'load')
+  await reloadSystemd()
   await runServiceCommand(['systemctl', 'try-restart', 'starling'], 'restart')
 }
 

@@ -49,6 +49,8 @@ export function loadConfig(input: {
   readonly host?: HostInfoForDefaults
   /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
+  /** For a command that needs no key, and may run after the key has been deleted. */
+  readonly allowsMissingKey?: boolean
   /** Reads the address pools that the agent used in its last run on this host. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
@@ -77,9 +79,10 @@ export function loadConfig(input: {
   }
   const settings = Object.fromEntries(parsed) as ParsedSettings
   problems.push(...validateSettings(schema, settings, locationOf))
-  const history = settings.clusterKeyFile
-    ? readKeyHistory(settings.clusterKeyFile, locationOf('clusterKeyFile'))
-    : { key: settings.clusterKey, changes: [] }
+  const history =
+    settings.clusterKeyFile && !(input.allowsMissingKey && !existsSync(settings.clusterKeyFile))
+      ? readKeyHistory(settings.clusterKeyFile, locationOf('clusterKeyFile'))
+      : { key: settings.clusterKey, changes: [] }
   const accepted = settings.clusterKeyAcceptFile
     ? readKeyListFile(settings.clusterKeyAcceptFile, locationOf('clusterKeyAcceptFile'))
     : (settings.clusterKeyAccept ?? [])

@@ -26,7 +26,7 @@ describe('the examples in the help of commands', () => {
     const names = [...leafCommands(program)].map(([name]) => name)
     assert.deepEqual(
       [...examples.keys()].sort(),
-      names.filter((name) => !['complete', 'limit-forwarding'].includes(name)).sort(),
+      names.filter((name) => !['complete', 'limit-forwarding', 'migrate'].includes(name)).sort(),
     )
   })
 

@@ -11,10 +11,7 @@ const createdNetworkShape = shapeOfJsonPrintedBy(
   'src/cli/network-parameters.ts',
   'printOutcomeOfCreatingNetwork',
 )
-const removedFilesShape = shapeOfJsonPrintedBy(
-  'src/features/cni/cli/install.ts',
-  'printRemovedFiles',
-)
+const removedFilesShape = shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'removeAndPrint')
 
 export const jsonOutputShapes = {
   up: shapeOfJsonPrintedBy('src/cli/up/up.ts', 'upCommand'),

@@ -10,8 +10,8 @@ const socket = '--socket /run/second/starling.sock'
 const second = `${socket} --state-dir /var/lib/second --bridge starling1 --protocol 90`
 const podman = `#!/bin/sh
 case "$1 $2" in
-  'network ls') echo '[{"name": "pods", "driver": "starling"}]' ;;
-  'network rm') touch /srv/removed-$3 ;;
+  'network ls') echo '[{"name": "pods", "driver": "starling", "options": {"bridge": "starling0"}}]' ;;
+  'network rm') touch /srv/removed-$4 ;;
 esac
 `
 const files = 'find /etc/cni /usr/lib/cni /usr/local/libexec /srv/removed-* -type f || true'
@@ -39,6 +39,9 @@ test('down removes only what belongs to its agent', (t) =>
       await machine.sh('starling cni install; starling podman install')
       engine.networks = [{ Name: 'starling', IPAM: { Driver: 'starling' } }]
       const before = await machine.sh(state)
+      await machine.sh('cp /var/lib/second/identity .')
+      /** Shows that an agent has used the directory. */
+      const addIdentity = 'cp /srv/identity /var/lib/second'
 
       await t.test("the first agent's plugins and networks stay", async () => {
         const printed = await down(socket)
@@ -74,12 +77,16 @@ test('down removes only what belongs to its agent', (t) =>
       )
 
       await t.test("the operator's files stay in the directories that it empties", async () => {
-        const theirs = 'cluster.key identity.pem known-hosts leases.bak own.1.tmp.txt x.1.tmp'
+        const theirs =
+          'cluster.key identity.pem known-hosts leases.bak own.1.tmp.txt second.yaml x.1.tmp'
         await machine.sh(`mkdir -p /var/lib/second; cd /var/lib/second
           touch ${theirs} kubernetes.yaml firewall docker-network wireguard-secret .doctor-1-2
           touch leases-wal leases.unreadable-1 leases.unreadable-1-wal own.0a1b2c3d.7.tmp
           touch leases.0a1b2c3d.7.tmp-journal kubernetes.yaml.0a1b2c3d.7.tmp
           echo 'logLevel: info' > second.yaml`)
+        const all = await machine.sh('ls -A /var/lib/second')
+        await down(`${second} --config /var/lib/second/second.yaml`)
+        assert.equal(await machine.sh(`ls -A /var/lib/second; ${addIdentity}`), all)
         await down(`${second} --config /var/lib/second/second.yaml`)
         assert.equal(
           await machine.sh('echo $(ls -A /var/lib/second); rm -r /var/lib/second'),
@@ -90,24 +97,28 @@ test('down removes only what belongs to its agent', (t) =>
       await t.test("the operator's files stay in a directory that is called lists", async () => {
         const node = '12D3KooWLMwgdFhRXS38NhBc8fdLZ3ZGxA2HpbzwLQXozhcBM7Hs'
         await machine.sh(`mkdir -p /var/lib/second/lists; cd /var/lib/second/lists
-          touch firewall ${node} ${node}.0a1b2c3d.7.tmp`)
+          touch firewall ${node} ${node}.0a1b2c3d.7.tmp; ${addIdentity}`)
         await down(second)
         assert.equal(await machine.sh('cd /var/lib/second/lists; ls -A; rm firewall'), 'firewall')
+        await machine.sh(addIdentity)
         await down(second)
         assert.equal(await machine.sh('ls -A /var/lib/second'), '')
       })
 
       await t.test("the operator's own file called lists stays", async () => {
-        await machine.sh('cd /var/lib/second; touch lists reserve')
+        await machine.sh(`cd /var/lib/second; touch lists reserve; ${addIdentity}`)
         await down(second)
         assert.equal(await machine.sh('cd /var/lib/second; ls -A; rm lists'), 'lists')
       })
 
-      await t.test("the key beside both agents' settings stays", async () => {
+      await t.test('settings and a key that the operator has written stay', async () => {
         await machine.sh(`mkdir /etc/starling; cd /etc/starling; touch cluster.key
           echo 'logLevel: info' | tee starling.yaml second.yaml`)
         await down(`${second} --config /etc/starling/second.yaml`)
-        assert.equal(await machine.sh('ls /etc/starling'), 'cluster.key\nstarling.yaml')
+        assert.equal(
+          await machine.sh('ls /etc/starling'),
+          'cluster.key\nsecond.yaml\nstarling.yaml',
+        )
       })
 
       await t.test('plugins that lead to the second agent go with it', async () => {

@@ -86,7 +86,7 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
 
     await step('one command on each host is enough, and down undoes exactly that', async () => {
       await h1.sh('ufw allow 22/tcp; ufw allow in on docker0 to 10.48.0.0/12 port 53')
-      await h2.sh('firewall-cmd --permanent --add-port=7873/udp')
+      await h2.sh('firewall-cmd --permanent --add-port=7873/udp; firewall-cmd --add-port=7873/udp')
       await h1.sh('ufw default deny outgoing; ufw allow out 80/tcp')
       const before = await readFirewalls()
       assert.match(await h1.sh(`${up} --open-firewall --dry-run`), /would run ufw allow 7871/)
@@ -108,10 +108,10 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await allIsWell()
       await h1.sh('ufw delete allow out on starling0 to any port 8080 proto tcp')
       await takeDown()
-      // The reload has also activated the operator's permanent rule.
-      await h2.sh('firewall-cmd --remove-port=7873/udp')
       assert.deepEqual(await readFirewalls(), before)
-      await h2.sh('firewall-cmd --permanent --remove-port=7873/udp')
+      await h2.sh(
+        'firewall-cmd --permanent --remove-port=7873/udp; firewall-cmd --remove-port=7873/udp',
+      )
       await h1.sh('ufw default allow outgoing')
     })
 

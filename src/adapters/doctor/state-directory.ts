@@ -61,12 +61,12 @@ export async function measureFsync(directory: string): Promise<FsyncResult> {
 }
 
 const fsyncScript = `
-const { openSync, writeSync, fsyncSync, closeSync, unlinkSync } = require('node:fs')
+const { openSync, writeFileSync, fsyncSync, closeSync, unlinkSync } = require('node:fs')
 const path = process.argv[1]
 let file
 try {
   file = openSync(path, 'wx', 0o600)
-  writeSync(file, Buffer.alloc(4096))
+  writeFileSync(file, Buffer.alloc(4096))
   const begun = performance.now()
   fsyncSync(file)
   process.stdout.write(String(performance.now() - begun))

@@ -21,6 +21,11 @@ import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
 import { isDockerEnabledAtBoot } from './forward-policy/host-settings.ts'
 import {
+  classifyForwarding,
+  hasContainersOn,
+  releaseForwarding,
+} from './forward-policy/unused-forwarding.ts'
+import {
   ForwardRuleInstaller,
   type ForwardRuleInstallerOptions,
 } from './forward-rules/forward-rule-installer.ts'
@@ -198,6 +203,12 @@ export function createFirewall({
   const apply = async (
     request: Exclude<FirewallReconcileRequest, { resource: 'survey' }>,
   ): Promise<Outcome> => {
+    // A node that has left must not route for its LAN, so forwarding ends before the rules that limit it.
+    if (!request.table && request.desired?.policy?.hasTraffic === false && !isGuess && !isDryRun) {
+      const { bridge } = request.desired
+      const { unused = [] } = hasContainersOn(bridge) ? {} : await classifyForwarding(bridge)
+      for (const family of unused) releaseForwarding(family)
+    }
     const isIdle = !request.table && request.desired && !forwardRules.hasWork(request.desired)
     if (isIdle && (isSwept || isGuess)) return 'as it was'
     if (!request.desired || isIdle) {

@@ -36,10 +36,21 @@ export async function runProgramAllowingNonzeroExit(
   throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)
 }
 
+/** For programs such as firewall-cmd, which may take long. A missing one gets the exit code 127, as in a shell. */
+export const runSlowProgram = async (commandLine: CommandLine): Promise<ProgramResult> =>
+  (await execute(commandLine, '', Number.POSITIVE_INFINITY, 90_000).catch(
+    ignoreMissingProgram,
+  )) ?? {
+    exitCode: 127,
+    stdout: '',
+    stderr: `the program ${commandLine[0]} is not there`,
+  }
+
 function execute(
   commandLine: CommandLine,
   input: string,
   outputLengthMax: number,
+  timeoutMs = programTimeoutMs,
 ): Promise<ProgramResult> {
   const [program, ...args] = commandLine
   return new Promise((resolve, reject) => {
@@ -47,10 +58,8 @@ function execute(
       takePrespawnedNft(commandLine) ?? spawn(program, args, { env: environmentForChildPrograms })
     const timeout = setTimeout(() => {
       child.kill('SIGKILL')
-      reject(
-        new ProgramError(`the program ${program} did not end within ${programTimeoutMs / 1_000} s`),
-      )
-    }, programTimeoutMs).unref()
+      reject(new ProgramError(`the program ${program} did not end within ${timeoutMs / 1_000} s`))
+    }, timeoutMs).unref()
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (text: string) => {

@@ -38,6 +38,12 @@ const createAtomicWriter =
     }
   }
 
+/**
+ * A temporary name that no operator would choose. It is fixed, so that repeated crashes cannot leave many copies of a
+ * secret key behind.
+ */
+export const draftPathOf = (path: string): string => `${path}.starling-draft`
+
 /** Creates or replaces a file atomically. A program that has the old file open is not affected. */
 export const replaceFileAtomically: AtomicWriter = createAtomicWriter(rename)
 
@@ -51,6 +57,16 @@ export const createNewFileAtomically: AtomicWriter = createAtomicWriter(link)
 export async function overwriteFile(path: string, contents: string | Buffer): Promise<void> {
   const bytes = Buffer.from(contents)
   await using file = await open(path, constants.O_WRONLY | constants.O_CREAT, 0o600)
+  const { size } = await file.stat()
+  // Claim the space first, so that a full disk leaves the old contents whole.
+  if (bytes.length > size && size > 0) {
+    const padding = Buffer.alloc(bytes.length - size, '\n')
+    const { bytesWritten } = await file.write(padding, 0, padding.length, size)
+    if (bytesWritten < padding.length) {
+      await file.truncate(size)
+      throw Object.assign(new Error(`no space left for ${path}`), { code: 'ENOSPC' })
+    }
+  }
   await file.writeFile(bytes)
   await file.truncate(bytes.length)
   await file.sync()

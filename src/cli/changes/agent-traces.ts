@@ -1,12 +1,19 @@
-/** Removes what an agent has left in the kernel: routes, devices and firewall rules. */
+/** Removes what an agent has left in the kernel: forwarding, routes, devices and firewall rules. */
 
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
+import {
+  classifyForwarding,
+  disownForwarding,
+  hasContainersOn,
+  releaseForwarding,
+} from '../../adapters/firewall/forward-policy/unused-forwarding.ts'
 import {
   clearForwardingMarker,
   findFirewallLeftovers,
   removeOwnFirewallRules,
 } from '../../adapters/firewall/leftovers.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
+import { runProgram } from '../../adapters/firewall/program.ts'
 import type { Config } from '../../config/derived.ts'
 import {
   firewallTableName,
@@ -18,110 +25,113 @@ import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { Area, Host } from './area.ts'
-import { checkThatPrints, commandThatOnlySays, shellLine, type Undo } from './change.ts'
-import { UndoError } from './journal.ts'
+import { type Change, type Entry, isEntry, keyOf, type Undo } from './entry.ts'
+
+type Trace = Entry<'forwarding' | 'routes' | 'link' | 'bridge-flags' | 'rules'>
 
 export const agentTraces: Area = {
   async findMade(host, recorded) {
-    const made: Undo[] = []
     const present = listAgentTraces(host.loaded.config)
     // The present protocol comes last, because the policy of FORWARD goes with its rules.
-    const former = recorded.filter(({ id }) => !present.some((each) => each.id === id))
-    for (const undo of [...former, ...present]) {
-      const protocol = /^rules (\d+)$/.exec(undo.id)?.[1]
-      made.push(...(protocol ? await findRules(host, Number(protocol), 'for-good') : [undo]))
-    }
-    return made
+    const former = recorded.filter((entry) => !present.map(keyOf).includes(keyOf(entry)))
+    return [...(await findSwitches(host)), ...former, ...present]
   },
   async selectUnwanted({ loaded: { config } }, made) {
-    const wanted = [...listAgentTraces(config), removalOfNetfilterFlags(config.bridge)]
-    return made.filter(({ id }) => !wanted.some((each) => each.id === id))
+    const wanted = listAgentTraces(config).map(keyOf)
+    const isSwitch = ({ kind }: Entry) => kind === 'forwarding' || kind === 'bridge-flags'
+    return made.filter((each) => isEntry(each) && !isSwitch(each) && !wanted.includes(keyOf(each)))
   },
 }
 
-export const listAgentTraces = ({ protocol, table, bridge }: Config): Undo[] => [
-  ...[4, 6].map((family): Undo => {
-    const routes = `proto ${protocol} table ${table}`
-    return {
-      id: `routes ${family} ${routes}`,
-      subject: 'routes',
-      action: ['remove', `the IPv${family} routes of protocol ${protocol}`],
-      check: checkThatPrints(`ip -${family} route show ${routes}`),
-      command: `ip -${family} route flush ${routes}`,
-    }
-  }),
-  ...(isStarlingBridgeName(bridge) ? [removalOfBridge(bridge)] : []),
-  ...[wireguardDeviceNameFor(protocol), tunnelDeviceName(protocol)].map(removalOfLink),
-  removalOfRules(protocol),
+export const listAgentTraces = ({ protocol, table, bridge }: Config): Trace[] => [
+  ...['4', '6'].map(
+    (family): Trace => ({ kind: 'routes', family, protocol: `${protocol}`, table: `${table}` }),
+  ),
+  ...[bridge, wireguardDeviceNameFor(protocol), tunnelDeviceName(protocol)]
+    .filter(isStarlingBridgeName)
+    .map((name): Trace => ({ kind: 'link', name })),
+  { kind: 'rules', protocol: `${protocol}` },
 ]
 
-/** For `starling down --rules-only`. */
-export const findRulesAndTunnel = async (host: Host): Promise<Undo[]> => [
-  removalOfLink(tunnelDeviceName(host.loaded.config.protocol)),
-  ...(await findRules(host, host.loaded.config.protocol, 'until-next-start')),
-]
+/** Finds what the agent has switched on. Forwarding goes first, because only the agent's rules may limit it. */
+export async function findSwitches({ loaded: { config }, features }: Host): Promise<Undo[]> {
+  const name = firewallTableName(config.protocol)
+  const { filtersBridge } = await findFirewallLeftovers(name, listOwnNftTables(features))
+  const { unused = [], inherited = [] } = await classifyForwarding(config.bridge)
+  return [
+    ...inherited.map(
+      (family): Change => ({
+        subject: 'firewall',
+        action: ['leave', `IPv${family} forwarding on, because another program relies on it`],
+        run: async () => disownForwarding(family),
+      }),
+    ),
+    ...unused.map((family): Trace => ({ kind: 'forwarding', family: `${family}` })),
+    ...(filtersBridge ? [{ kind: 'bridge-flags', name: config.bridge } as const] : []),
+  ]
+}
 
-async function findRules(
+export async function planTraceRemoval(host: Host, trace: Trace): Promise<Change | undefined> {
+  const byIp = (subject: string, what: string, ...words: string[]): Change => ({
+    subject,
+    action: ['remove', what],
+    run: () => runProgram(['ip', ...words]),
+  })
+  if (trace.kind === 'rules') return planRulesRemoval(host, Number(trace.protocol), 'for-good')
+  if (trace.kind === 'forwarding') {
+    if (hasContainersOn(host.loaded.config.bridge)) return undefined
+    const run = async () => releaseForwarding(trace.family === '4' ? 4 : 6)
+    return { subject: 'firewall', action: ['disable', `IPv${trace.family} forwarding`], run }
+  }
+  if (trace.kind === 'routes') {
+    const { family, protocol, table } = trace
+    const words = (verb: string) => [`-${family}`, 'route', verb, 'proto', protocol, 'table', table]
+    // The listing fails if the table has no routes, or if the kernel has no IPv6.
+    const shown = await readProgramOutput('ip', ...words('show'))
+    if (!shown.isKnown || shown.value.trim() === '') return undefined
+    return byIp('routes', `the IPv${family} routes of protocol ${protocol}`, ...words('flush'))
+  }
+  const { name } = trace
+  if (!(await hasLink(name))) return undefined
+  const flagsOff = ['type', 'bridge', 'nf_call_iptables', '0', 'nf_call_ip6tables', '0']
+  if (trace.kind === 'bridge-flags')
+    return byIp(
+      'firewall',
+      `the netfilter flags of ${name}`,
+      'link',
+      'set',
+      'dev',
+      name,
+      ...flagsOff,
+    )
+  const removal = byIp('links', name, 'link', 'delete', 'dev', name)
+  if (!(await listLinks()).some(({ master }) => master === name)) return removal
+  return { ...removal, run: () => Promise.reject(new Error('containers still use it')) }
+}
+
+export async function planRulesRemoval(
   { loaded: { config }, features, steps }: Host,
   protocol: number,
   duration: 'for-good' | 'until-next-start',
-): Promise<Undo[]> {
+): Promise<Change | undefined> {
   const name = firewallTableName(protocol)
   const ownTables = listOwnNftTables(features)
-  const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
-  if (!hasAny) return [{ ...removalOfRules(protocol), check: 'false' }]
+  if (!(await findFirewallLeftovers(name, ownTables)).hasAny) return undefined
   const run = async () => {
     const tunnel = tunnelDeviceName(protocol)
-    if (await hasLink(tunnel)) throw new UndoError(`${tunnel} would be open to everyone`)
+    if (await hasLink(tunnel)) throw new Error(`${tunnel} would be open to everyone`)
     const keepsPolicy = protocol !== config.protocol
     const removal = await removeOwnFirewallRules(name, ownTables, { keepsPolicy }).catch(
       (thrown) => {
         const reason = errorMessageOf(thrown)
-        throw new UndoError([reason, adviceIfNftCrashed(reason)].filter(Boolean).join(': '))
+        throw new Error([reason, adviceIfNftCrashed(reason)].filter(Boolean).join(': '))
       },
     )
     for (const family of removal.reopened)
       steps.print('firewall', `set the policy of IPv${family} FORWARD back to ACCEPT`)
     if (duration === 'for-good') clearForwardingMarker(removal)
   }
-  return [
-    ...(filtersBridge ? [removalOfNetfilterFlags(config.bridge)] : []),
-    { ...removalOfRules(protocol), run },
-  ]
-}
-
-const rulesStay = commandThatOnlySays(
-  "the agent's own firewall rules stay until the next boot, and so does IP forwarding",
-)
-
-const removalOfRules = (protocol: number): Undo => ({
-  id: `rules ${protocol}`,
-  subject: 'firewall',
-  action: ['remove', "starling's rules"],
-  command: `if nft list chains | grep -qi ${firewallTableName(protocol)}; then ${rulesStay}; fi`,
-})
-
-const removalOfNetfilterFlags = (bridge: string): Undo => ({
-  id: `flags ${bridge}`,
-  subject: 'firewall',
-  action: ['remove', `the netfilter flags of ${bridge}`],
-  check: shellLine('ip', 'link', 'show', 'dev', bridge),
-  command: `${shellLine('ip', 'link', 'set', 'dev', bridge)} type bridge nf_call_iptables 0 nf_call_ip6tables 0`,
-})
-
-const removalOfLink = (name: string): Undo => ({
-  id: `link ${name}`,
-  subject: 'links',
-  action: ['remove', name],
-  check: shellLine('ip', 'link', 'show', 'dev', name),
-  command: shellLine('ip', 'link', 'delete', 'dev', name),
-})
-
-function removalOfBridge(name: string): Undo {
-  const removal = removalOfLink(name)
-  const hasPorts = checkThatPrints(shellLine('ip', 'link', 'show', 'master', name))
-  const command = `if ${hasPorts}; then echo containers still use it; false; else ${removal.command}; fi`
-  return { ...removal, command }
+  return { subject: 'firewall', action: ['remove', "starling's rules"], run }
 }
 
 export const hasLink = async (name: string): Promise<boolean> =>

@@ -1,10 +1,12 @@
 /** The interface of a part of the host whose changes follow the settings. */
 
+import type { CommandLine } from '../../adapters/firewall/nft.ts'
+import { firstErrorLine, runSlowProgram } from '../../adapters/firewall/program.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { CliFeatures } from '../feature.ts'
 import type { Service } from '../service.ts'
 import type { StepReporter } from '../step-reporter.ts'
-import type { Change, Undo } from './change.ts'
+import type { Change, Entry, Undo } from './entry.ts'
 
 export interface Host {
   readonly loaded: Pick<LoadedConfig, 'config' | 'settings'>
@@ -19,11 +21,14 @@ export interface Host {
 /** None of these functions changes the host. */
 export interface Area {
   /** Returns the changes that the settings call for, and that the host lacks. */
-  findMissing?(host: Host): Promise<readonly Change[]>
-  /**
-   * Completes the journal's entries with what the host shows to be starling's, because an earlier version may have set
-   * it up. Returns them in the order in which to undo them. Of two entries with one id, the first counts.
-   */
-  findMade(host: Host, recorded: readonly Undo[]): Promise<readonly Undo[]>
+  findMissing?(host: Host, recorded: readonly Entry[]): Promise<readonly Change[]>
+  /** Completes the journal's entries with what an agent or a service has made, in the order in which to undo them. */
+  findMade(host: Host, recorded: readonly Entry[]): Promise<readonly Undo[]>
   selectUnwanted(host: Host, made: readonly Undo[]): Promise<readonly Undo[]>
+}
+
+/** Runs the host's own program, also from a container. Rejects with its first line of errors. */
+export async function runOnHost({ service }: Host, words: CommandLine): Promise<void> {
+  const result = await (service?.runOnHost ?? runSlowProgram)(words)
+  if (result.exitCode !== 0) throw new Error(firstErrorLine({ stdout: '', ...result }))
 }

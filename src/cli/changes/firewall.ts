@@ -5,19 +5,24 @@ import {
   readFirewallChains,
   readHostNetworks,
 } from '../../adapters/doctor/firewall.ts'
-import {
-  firewalldReload,
-  hasUnsavedFirewalldChanges,
-} from '../../adapters/firewall/frontends/firewalld.ts'
-import type { FirewallStep } from '../../adapters/firewall/frontends/frontend.ts'
+import { firewalldReload } from '../../adapters/firewall/frontends/firewalld.ts'
+import { findWhatReloadWouldLose } from '../../adapters/firewall/frontends/firewalld-reload.ts'
+import type { FirewallStep, FrontendRule } from '../../adapters/firewall/frontends/frontend.ts'
 import {
   type FirewallOpening,
   formatCommandLine,
   formatStep,
-  listPossibleUndos,
+  listPossibleRules,
   planOpenings,
 } from '../../adapters/firewall/frontends/plan-openings.ts'
+import {
+  changeFirewall,
+  hasRule,
+  withNamedZone,
+  withRuntimeCopy,
+} from '../../adapters/firewall/frontends/rules.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
+import { firstErrorLine } from '../../adapters/firewall/program.ts'
 import { findRefusals } from '../../adapters/firewall/refusals.ts'
 import { stringifySetting } from '../../config/config.ts'
 import { listFirewallNeeds } from '../../config/firewall-needs.ts'
@@ -28,69 +33,67 @@ import { CommandError } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
 import { guessHostAddresses } from '../up/host-networks.ts'
 import type { Area, Host } from './area.ts'
-import type { Change, Undo } from './change.ts'
-import { checkThatRuleExists, entriesToClose, isDeletion, reloadEntry } from './firewall-undo.ts'
-import { runShellLine, UndoError } from './journal.ts'
+import { type Change, type Entry, isEntry, keyOf, type Undo } from './entry.ts'
 
 export const openFirewallFlag = '--open-firewall'
 
-export const firewall: Area = {
+export const firewall = {
   findMissing,
-  async findMade(_host, recorded) {
-    const closings = recorded.filter(({ id }) => id !== reloadEntry.id)
-    return closings.length < recorded.length ? [...closings, reload] : closings
-  },
+  // One reload, at the end, takes all deleted zones and policies out of the running firewalld.
+  findMade: async (_host, recorded) =>
+    recorded.toSorted((a, b) => Number(needsReload(a)) - Number(needsReload(b))),
   async selectUnwanted(host, made) {
-    // A port serves its need in whichever zone the firewall had to have it.
-    const inAnyScope = (line: string) => line.replace(/ --permanent| --zone=\S+/g, '')
     const site = siteOf(host)
     // What has served without `openForward` still does, and its replacement may not be open yet.
-    const possible = [site, { ...site, opens: false }]
-      .flatMap((each) => listPossibleUndos(needsOf(host), each))
-      .map(formatCommandLine)
-    const wanted = new Set([reloadEntry.id, ...possible.map(inAnyScope)])
-    const unwanted = made.filter(({ id }) => !wanted.has(inAnyScope(id)))
-    // The journal's own reload stays, for the zones and policies that remain.
-    const needsReload = unwanted.some(({ id }) => isDeletion(id))
-    return needsReload ? [...unwanted, { ...reload, id: 'reload' }] : unwanted
+    const wanted = [site, { ...site, opens: false }]
+      .flatMap((each) => listPossibleRules(needsOf(host), each))
+      .map(purposeOf)
+    return made.filter(isRule).filter((rule) => !wanted.includes(purposeOf(rule)))
   },
+} satisfies Area
+
+const isRule = (undo: Undo): undo is Entry<'ufw' | 'firewalld'> =>
+  isEntry(undo) && (undo.kind === 'ufw' || undo.kind === 'firewalld')
+
+const needsReload = (entry: Entry): boolean =>
+  entry.kind === 'firewalld' && entry.scope === 'runtime' && entry.item === 'itself'
+
+/** A port serves its need in whichever zone the firewall had to have it. */
+function purposeOf(rule: FrontendRule): string {
+  if (rule.kind === 'ufw') return keyOf(rule)
+  const isInZone = rule.type === 'zone' && rule.item !== 'itself'
+  return keyOf({ ...rule, scope: 'any', name: isInZone ? 'any' : rule.name })
 }
 
-async function findMissing(host: Host): Promise<Change[]> {
+async function findMissing(host: Host, recorded: readonly Entry[]): Promise<Change[]> {
   if (!opensFirewall(host)) return []
   const commands = (await findOpenings(host)).flatMap(({ steps }) => steps.filter(isCommand))
-  if (commands.some(({ words }) => words === firewalldReload) && (await wouldReloadLoseChanges())) {
-    host.steps.print('warning', `opened nothing: ${unsavedChangesText}`)
-    return []
-  }
-  return commands.map(({ words, undo = [] }): Change => {
+  const own = recorded.filter(isRule)
+  const loss =
+    commands.some(({ words }) => words === firewalldReload) && (await findWhatReloadWouldLose(own))
+  if (loss) host.steps.print('warning', `opened nothing: ${loss}`)
+  const changes: Change[] = []
+  for (const { words, adds = [] } of loss ? [] : commands) {
     const line = formatCommandLine(words)
+    const entries = (await Promise.all(adds.map(withNamedZone))).flatMap(withRuntimeCopy)
+    own.push(...entries)
     const run = async () => {
-      const reason = await runShellLine(line)
-      if (reason === undefined || /ALREADY_|NAME_CONFLICT/.test(reason)) return
-      const fix = 'fix that, and run this command again'
-      throw new CommandError('firewall-not-opened', `${line} failed (${reason}): ${fix}`)
+      // Another program may have changed the firewall during the commands before this one.
+      const lateLoss = words === firewalldReload && (await findWhatReloadWouldLose(own))
+      const result = lateLoss
+        ? { exitCode: 1, stdout: '', stderr: lateLoss }
+        : await changeFirewall(words)
+      if (result.exitCode === 0 || /ALREADY_|NAME_CONFLICT/.test(result.stderr)) return
+      const cause = `${line} failed (${firstErrorLine(result)})`
+      throw new CommandError(
+        'firewall-not-opened',
+        `${cause}: fix that, and run this command again`,
+      )
     }
-    return { subject: 'firewall', action: ['run', line], run, undo: undo.flatMap(entriesToClose) }
-  })
+    changes.push({ subject: 'firewall', action: ['run', line], run, entries })
+  }
+  return changes
 }
-
-const reload: Undo = {
-  ...reloadEntry,
-  async run(reportAs) {
-    if (await wouldReloadLoseChanges())
-      return reportAs(`starling's policies stay until you reload: ${unsavedChangesText}`)
-    const reason = await runShellLine(reloadEntry.id)
-    if (reason !== undefined) throw new UndoError(reason)
-  },
-}
-
-/** If firewalld does not answer, the commands themselves report that. */
-const wouldReloadLoseChanges = (): Promise<boolean> =>
-  hasUnsavedFirewalldChanges().catch(() => false)
-
-const unsavedChangesText =
-  'firewall-cmd --reload would discard runtime changes that are not permanent'
 
 /** Prints the commands for what is still refused. */
 export async function adviseOnFirewall(host: Host): Promise<void> {
@@ -132,10 +135,10 @@ async function findOpenings(host: Host): Promise<FirewallOpening[]> {
 async function dropStepsInPlace(steps: readonly FirewallStep[]): Promise<FirewallStep[]> {
   const missing: FirewallStep[] = []
   for (const step of steps) {
-    const undos = isCommand(step) && step.words !== firewalldReload ? (step.undo ?? []) : []
-    const checks = undos.map((words) => `{ ${checkThatRuleExists(words)}; }`)
-    if (checks.length === 0 || (await runShellLine(checks.join(' && '))) !== undefined)
-      missing.push(step)
+    const rules = isCommand(step) ? (step.adds ?? []) : []
+    // If the firewall does not answer, the command itself reports that.
+    const found = await Promise.all(rules.map((rule) => hasRule(rule).catch(() => false)))
+    if (rules.length === 0 || found.includes(false)) missing.push(step)
   }
   return missing
 }

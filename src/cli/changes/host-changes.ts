@@ -1,18 +1,20 @@
 /** Brings a host into line with its settings, for `starling up`, `set` and `down`. */
 
+import { dirname, join } from 'node:path'
+import type { Config } from '../../config/derived.ts'
 import { defaultSocketPath } from '../../config/socket-path.ts'
-import { defaultSettingsPath } from '../service.ts'
+import { defaultSettingsPath, type Service } from '../service.ts'
 import { agentTraces, listAgentTraces } from './agent-traces.ts'
 import type { Area, Host } from './area.ts'
-import type { Undo } from './change.ts'
+import type { AreaName, Change, Undo } from './entry.ts'
 import { adviseOnFirewall, firewall } from './firewall.ts'
-import { findFormerUndoList } from './firewall-undo.ts'
 import { Journal } from './journal.ts'
-import { journalFileAt, journalPathOf } from './journal-file.ts'
+import { type JournalFile, journalFileAt } from './journal-file.ts'
 import { kernelModule } from './kernel-module.ts'
+import { planUndo } from './undo.ts'
 
 /** All that follows the settings. The runtimes' networks and plugins belong to containers, so only `down` removes them. */
-const areas = {
+export const areas = {
   service: {
     findMissing: async ({ service, loaded }) => service?.findMissing(loaded.config) ?? [],
     findMade: async ({ service }, recorded) => [
@@ -26,82 +28,80 @@ const areas = {
   firewall,
 } as const satisfies Record<string, Area>
 
-type WantedArea = keyof typeof areas
+export interface Transition {
+  /** Undefined if the host has no valid settings. */
+  readonly from: Host['loaded'] | undefined
+  readonly to: Host['loaded']
+  /** True if the settings may be meant for another host, whose kernel this is not. */
+  readonly leavesKernelAlone?: boolean
+  writeSettings?(): Promise<void>
+  /** Resolves with false if an agent may still run with other settings. All that it needs then stays. */
+  startAgent(): Promise<boolean>
+  /** Rejects if the host must go back, for which it still needs its former ports. */
+  awaitNetwork?(): Promise<void>
+}
 
 export class HostChanges {
   readonly journal: Journal
   readonly #host: Host
 
-  constructor(host: Host, journal: Journal) {
+  constructor(host: Host, file: JournalFile) {
     this.#host = host
-    this.journal = journal
+    this.journal = new Journal(file, host.steps)
   }
 
-  static of(host: Host, { isMainAgent }: { readonly isMainAgent: boolean }): HostChanges {
-    const path = journalPathOf({ isMainAgent, protocol: host.loaded.config.protocol })
-    return new HostChanges(host, new Journal(journalFileAt(path), host.steps))
-  }
-
-  /** `path` is the file of the settings. */
-  static forSettingsAt(path: string | undefined, host: Host): HostChanges {
-    const { service, loaded } = host
-    const isMainAgent =
-      service !== undefined ||
-      loaded.config.socket === defaultSocketPath ||
-      path === defaultSettingsPath
-    return HostChanges.of(host, { isMainAgent })
-  }
-
-  withSettings(loaded: Host['loaded']): HostChanges {
-    return new HostChanges({ ...this.#host, loaded }, this.journal)
-  }
-
-  /** Throws before its first change if the kernel cannot serve the settings, so call it before anything else. */
-  prepareKernel(): Promise<void> {
-    return this.#apply('kernel')
-  }
-
-  /** Makes the other changes that must come before an agent starts with these settings. */
-  async prepareStart(): Promise<void> {
-    await this.recordPresentState()
-    await this.#openFirewall()
-    await this.#apply('service')
-  }
-
-  /** Records what depends on these settings, so that it can be undone once they have changed. */
-  async recordPresentState(): Promise<void> {
-    const { loaded, service } = this.#host
-    if (!service) return
-    await this.#adoptFormerUndoList()
-    await this.journal.record('agent', listAgentTraces(loaded.config))
-  }
-
-  /** Call this only while no agent runs with other settings. What cannot be undone is left for the next command. */
-  async undoUnwanted(names = Object.keys(areas) as readonly WantedArea[]): Promise<void> {
-    for (const name of names) {
-      const unwanted = await areas[name].selectUnwanted(this.#host, await this.findMade(name))
-      await this.journal.undo(name, unwanted)
-      // A wider rule may have hidden the need for a narrower one.
-      if (name === 'firewall' && unwanted.length > 0) await this.#openFirewall()
+  /** Throws before its first change if the kernel cannot serve the settings. What it cannot undo is left for the next command. */
+  async transition(transition: Transition): Promise<void> {
+    const { from, to, leavesKernelAlone, writeSettings, startAgent, awaitNetwork } = transition
+    const host = { ...this.#host, loaded: to }
+    const applyMissing = async (name: 'kernel' | 'firewall' | 'service') => {
+      const area: Area = areas[name]
+      const missing = await area.findMissing?.(host, await this.journal.list(name))
+      await this.apply(name, missing ?? [], host)
+      if (name === 'firewall') await adviseOnFirewall(host)
     }
+    const undoUnwanted = async (name: keyof typeof areas) => {
+      const made = await areas[name].findMade(host, await this.journal.list(name))
+      const unwanted = await areas[name].selectUnwanted(host, made)
+      await this.undo(unwanted, host)
+      // A wider rule may have hidden the need for a narrower one.
+      if (name === 'firewall' && unwanted.length > 0) await applyMissing(name)
+    }
+    if (!leavesKernelAlone) await applyMissing('kernel')
+    for (const { config } of host.service ? [from ?? to, to] : [])
+      await this.journal.record('agent', listAgentTraces(config))
+    await writeSettings?.()
+    await applyMissing('firewall')
+    await applyMissing('service')
+    const hasSwitched = await startAgent()
+    // A former device may be in the way of the new one.
+    if (hasSwitched) await undoUnwanted('agent')
+    await awaitNetwork?.()
+    if (hasSwitched)
+      for (const name of ['service', 'kernel', 'firewall'] as const) await undoUnwanted(name)
   }
 
-  async findMade(name: WantedArea): Promise<readonly Undo[]> {
-    if (name === 'firewall') await this.#adoptFormerUndoList()
-    return areas[name].findMade(this.#host, await this.journal.list(name))
+  apply(area: AreaName, changes: readonly Change[], host = this.#host): Promise<void> {
+    return this.journal.apply(area, changes, (entry) => planUndo(host, entry))
   }
 
-  async #adoptFormerUndoList(): Promise<void> {
-    await this.journal.apply('firewall', await findFormerUndoList(this.#host))
+  undo(undos: readonly Undo[], host = this.#host): Promise<void> {
+    return this.journal.undo(undos, (entry) => planUndo(host, entry))
   }
+}
 
-  async #openFirewall(): Promise<void> {
-    await this.#apply('firewall')
-    await adviseOnFirewall(this.#host)
-  }
+/** The name of the main agent's journal depends on no setting. Any other agent of the host has a protocol of its own. */
+export const journalOf = (agent: { config: Config; isMainAgent: boolean }): JournalFile => {
+  const { protocol } = agent.config
+  const name = agent.isMainAgent ? 'journal' : `journal-${protocol}`
+  return journalFileAt(join(dirname(defaultSettingsPath), name), protocol)
+}
 
-  async #apply(name: WantedArea): Promise<void> {
-    const area: Area = areas[name]
-    await this.journal.apply(name, (await area.findMissing?.(this.#host)) ?? [])
-  }
+/** `path` is the file of the settings. */
+export function journalForSettings(
+  config: Config,
+  { path, service }: { readonly path: string | undefined; readonly service: Service | undefined },
+): JournalFile {
+  const isUsual = config.socket === defaultSocketPath || path === defaultSettingsPath
+  return journalOf({ config, isMainAgent: service !== undefined || isUsual })
 }

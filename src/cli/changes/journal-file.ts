@@ -1,86 +1,98 @@
 /**
- * Reads and writes the journal's file, which packaging/debian/postrm reads too. It has one entry on each line, with
- * tabs between the fields, in the order in which to undo them.
+ * Reads and writes the journal's file, which packaging/debian/undo-journal.sh reads too. A line has a checksum, an area
+ * and a kind with spaces between them, and then each field after a tab.
  *
- * The file is not in the state directory, because its commands run with privileges that the agent lacks.
+ * The file is not in the state directory, because undoing it takes privileges that the agent lacks.
  */
 
-import { mkdir, readFile, rm, rmdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
-import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
-import { errorCodeOf } from '../../ports/errors.ts'
-import { defaultSettingsPath } from '../service.ts'
-import { CommandError, wrapWriteErrors } from '../session.ts'
-import { temporaryFilePathOf } from '../settings-file.ts'
-import { isStepVerb } from '../step-reporter.ts'
-import { type AreaName, areaNames, type Undo } from './change.ts'
+import { hash } from 'node:crypto'
+import { mkdir, rm, rmdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { draftPathOf, replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
+import { readFormerFormats } from '../migrations/journal.ts'
+import { CommandError, readRootsFile, wrapWriteErrors } from '../session.ts'
+import { areaNames, fieldsByKind, type JournalEntry, keyOf } from './entry.ts'
 
-export interface JournalEntry extends Undo {
-  readonly area: AreaName
+export interface JournalContents {
+  readonly entries: readonly JournalEntry[]
+  /** Comments and damaged lines, which stay in the file. */
+  readonly otherLines: readonly string[]
 }
 
 export interface JournalFile {
-  read(): Promise<readonly JournalEntry[]>
-  write(entries: readonly JournalEntry[]): Promise<void>
+  readonly path: string
+  /** `isConverted` is true if some of it is still stored in a former format. */
+  read(): Promise<JournalContents & { readonly isConverted?: boolean }>
+  write(contents: JournalContents): Promise<void>
 }
 
-/** The name of the main agent's journal depends on no setting. Any other agent of the host has a protocol of its own. */
-export const journalPathOf = (agent: { isMainAgent: boolean; protocol: number }): string =>
-  join(dirname(defaultSettingsPath), agent.isMainAgent ? 'journal' : `journal-${agent.protocol}`)
-
-export const journalFileAt = (path: string): JournalFile => ({
-  read: async () => parseJournal(await readRootsFile(path), path),
-  async write(entries) {
-    const text = formatJournal(entries)
-    await wrapWriteErrors(path, async () => {
-      const draft = temporaryFilePathOf(path)
-      if (text !== '') {
-        await mkdir(dirname(path), { recursive: true, mode: 0o700 })
-        return replaceFileAtomically(path, text, 0o600, draft)
+export function journalFileAt(path: string, protocol: number): JournalFile {
+  let migratedFiles: readonly string[] = []
+  return {
+    path,
+    async read() {
+      const { entries, otherLines } = parseJournal(await readRootsFile(path))
+      const former = await readFormerFormats(otherLines, path, protocol)
+      migratedFiles = former.files
+      return {
+        entries: [...entries, ...former.entries],
+        otherLines: former.otherLines,
+        isConverted: former.otherLines.length < otherLines.length || former.files.length > 0,
       }
-      for (const each of [draft, path]) await rm(each, { force: true })
-      // The directory stays if it has settings.
-      await rmdir(dirname(path)).catch(() => undefined)
-    })
-  },
-})
-
-/** Returns no text if the file is missing, or if another user runs an agent of their own. */
-export const readRootsFile = (path: string): Promise<string> =>
-  readFile(path, 'utf8').catch((thrown) => {
-    const code = errorCodeOf(thrown)
-    if (code === 'ENOENT' || process.getuid?.() !== 0) return ''
-    throw new CommandError('unreadable', `cannot read ${path} (${code}): check its disk`)
-  })
-
-/** Leaves out the entries that have no command. A shell takes two tabs for one, so no field may be empty. */
-export function formatJournal(entries: readonly JournalEntry[]): string {
-  return entries
-    .toSorted((a, b) => areaNames.indexOf(a.area) - areaNames.indexOf(b.area))
-    .flatMap(({ area, id, subject, action, check = 'true', command }) =>
-      command === undefined ? [] : formatLine([area, id, subject, ...action, check, command]),
-    )
-    .join('')
+    },
+    async write(contents) {
+      const text = formatJournal(contents)
+      await wrapWriteErrors(path, async () => {
+        if (text !== '') {
+          await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+          await replaceFileAtomically(path, text, 0o600, draftPathOf(path))
+        }
+        for (const each of [...migratedFiles, ...(text === '' ? [draftPathOf(path), path] : [])])
+          await rm(each, { force: true })
+        // The directory stays if it has any file.
+        await rmdir(dirname(path)).catch(() => undefined)
+      })
+    },
+  }
 }
 
-function formatLine(fields: readonly string[]): string {
-  const wrong = fields.find((field) => /[\t\r\n]/.test(field))
-  if (wrong === undefined) return `${fields.join('\t')}\n`
-  const cause = `the journal cannot hold ${JSON.stringify(wrong)}`
+export const formatJournal = ({ entries, otherLines }: JournalContents): string =>
+  entries
+    .toSorted((a, b) => areaNames.indexOf(a.area) - areaNames.indexOf(b.area))
+    .map(formatLine)
+    .concat(otherLines)
+    .map((line) => `${line}\n`)
+    .join('')
+
+export function parseJournal(text: string): JournalContents {
+  const lines = text.replace(/^\uFEFF/, '').match(/[^\r\n]+/g) ?? []
+  return {
+    entries: lines.flatMap((line) => parseLine(line) ?? []),
+    otherLines: lines.filter((line) => line.trim() !== '' && !parseLine(line)),
+  }
+}
+
+function formatLine(entry: JournalEntry): string {
+  const body = `${entry.area} ${keyOf(entry)}`
+  const line = `${checksumOf(body)} ${body}`
+  if (parseLine(line)) return line
+  const cause = `the journal cannot hold ${JSON.stringify(keyOf(entry))}`
   throw new CommandError('usage', `${cause}: choose a name without tabs and line breaks`)
 }
 
-export function parseJournal(text: string, path: string): JournalEntry[] {
-  return text.split(/\r?\n/).flatMap((line, at): JournalEntry[] => {
-    if (line.trim() === '') return []
-    const [name, id = '', subject = '', verb = '', object = '', check = '', command] =
-      line.split('\t')
-    const area = areaNames.find((each) => each === name)
-    if (area && isStepVerb(verb) && command)
-      return [{ area, id, subject, action: [verb, object], check, command }]
-    throw new CommandError(
-      'unreadable',
-      `line ${at + 1} of ${path} is damaged, or from a later version: undo its change by hand, and delete the line`,
-    )
-  })
+/** A shell takes two tabs for one, so no field may be empty. */
+function parseLine(line: string): JournalEntry | undefined {
+  const [, checksum, body = '', name, kind, rest = ''] =
+    /^(\w+) ((\w+) ([\w-]+)((?:\t[^\t\r\n]+)+))$/.exec(line) ?? []
+  const area = areaNames.find((each) => each === name)
+  const fields = Object.entries(fieldsByKind).find(([each]) => each === kind)?.[1]
+  const values = rest.split('\t').slice(1)
+  if (checksum !== checksumOf(body) || !area || fields?.length !== values.length) return undefined
+  return {
+    area,
+    kind,
+    ...Object.fromEntries(fields.map((f, at) => [f, values[at]])),
+  } as JournalEntry
 }
+
+const checksumOf = (body: string): string => hash('sha256', body).slice(0, 12)

@@ -44,7 +44,7 @@ export async function setUpContainerRuntimes(
       reportAs(isDone ? text : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }
-    if (plan.undo) await journal.record(plan.undo.area, plan.undo.entries)
+    if (plan.entries) await journal.record(plan.area ?? 'plugins', plan.entries)
     await steps.perform(runtime.name, ['run', `starling ${plan.command.join(' ')}`], run)
   }
   return code

@@ -7,12 +7,13 @@ import { dirname } from 'node:path'
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
-import { isStarlingBridgeName } from '../../core/text/device-names.ts'
+import { isStarlingBridgeName, tunnelDeviceName } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
-import { findRulesAndTunnel, hasLink, listLinks } from '../changes/agent-traces.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
+import { findSwitches, hasLink, listLinks, planRulesRemoval } from '../changes/agent-traces.ts'
 import type { Host } from '../changes/area.ts'
-import { type AreaName, areaNames } from '../changes/change.ts'
-import { HostChanges } from '../changes/host-changes.ts'
+import { type AreaName, areaNames } from '../changes/entry.ts'
+import { HostChanges, journalOf } from '../changes/host-changes.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
@@ -23,7 +24,7 @@ import { StepReporter } from '../step-reporter.ts'
 import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation } from './installation.ts'
-import { leaveCluster, withAgentRunning } from './leave-cluster.ts'
+import { adviseInsteadOfLeaving, leaveCluster, withAgentRunning } from './leave-cluster.ts'
 import { findUndos, formatCompleteJournal, type Teardown } from './teardown.ts'
 
 const commandFlags = ['--json', '--dry-run', '--delete-settings', '--rules-only', '--print-journal']
@@ -45,9 +46,9 @@ export async function downCommand(args: readonly string[], features: CliFeatures
       ? (problem) => steps.print('warning', `ignored the settings: ${problem}`)
       : undefined,
   )
-  const { service, isMainAgent } = installation
+  const { service } = installation
   const host: Host = { loaded: installation, features, service, mayOpenFirewall: false, steps }
-  const teardown = { installation, host, changes: HostChanges.of(host, { isMainAgent }) }
+  const teardown = { installation, host, changes: new HostChanges(host, journalOf(installation)) }
   if (printsJournal) {
     process.stdout.write(await formatCompleteJournal(teardown))
     return exitCode.success
@@ -57,7 +58,11 @@ export async function downCommand(args: readonly string[], features: CliFeatures
   if (isRulesOnly) await removeOnlyRules(teardown)
   else {
     await takeDown(teardown)
-    if (args.includes('--delete-settings')) await undoAreas(teardown, [], ['settings'])
+    // A second attempt needs the settings and the identity.
+    if (args.includes('--delete-settings') && !teardown.changes.journal.hasFailed)
+      await undoAreas(teardown, [], ['settings'])
+    else if (args.includes('--delete-settings'))
+      steps.print('settings', 'kept all, for the next attempt')
     else if (installation.path)
       steps.print(
         'settings',
@@ -68,12 +73,13 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     if (isTarballInstalled())
       steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
   }
+  assertComplete(teardown)
   if (parseJsonFlag(args).json) printJson({ steps: steps.reported })
   return exitCode.success
 }
 
 async function removeOnlyRules({
-  installation: { status },
+  installation: { status, config },
   host,
   changes,
 }: Teardown): Promise<void> {
@@ -83,7 +89,9 @@ async function removeOnlyRules({
       'already-running',
       'nothing was changed, because the agent would restore its rules: stop it first',
     )
-  if (!(await changes.journal.undo('agent', await findRulesAndTunnel(host)))) throw incomplete()
+  const rules = await planRulesRemoval(host, config.protocol, 'until-next-start')
+  const tunnel = { kind: 'link', name: tunnelDeviceName(config.protocol) } as const
+  await changes.undo([...(await findSwitches(host)), tunnel, ...(rules ? [rules] : [])])
   if (steps.reported.length === 0) steps.print('firewall', 'starling has no rules on this host')
   else
     steps.print(
@@ -93,25 +101,35 @@ async function removeOnlyRules({
 }
 
 async function takeDown(teardown: Teardown): Promise<void> {
-  const { installation, host } = teardown
+  const { installation, host, changes } = teardown
   const { features, steps } = host
-  const leftovers: RuntimeCleanupPlan[] = []
-  for (const runtime of await loadContainerRuntimes(features))
-    leftovers.push(await runtime.findLeftovers(installation))
-  await assertNetworkNotInUse(installation, leftovers)
+  const findUnusedLeftovers = async () => {
+    const found: RuntimeCleanupPlan[] = []
+    for (const runtime of await loadContainerRuntimes(features))
+      found.push(await runtime.findLeftovers(installation))
+    await assertNetworkNotInUse(installation, found)
+    return found
+  }
+  const leftovers = await findUnusedLeftovers()
   await withAgentRunning(installation, steps, async () => {
     await undoAreas(teardown, leftovers, ['networks'])
-    await leaveCluster(installation, steps)
+    // A network may have stayed because a container has just started on it.
+    if (changes.journal.hasFailed) await findUnusedLeftovers()
+    await leaveCluster(installation, steps).catch(async (thrown) => {
+      if (thrown instanceof CommandError && thrown.code === 'leases-live') throw thrown
+      const advice = await adviseInsteadOfLeaving(installation.config)
+      changes.journal.warn(`cannot leave the cluster (${errorMessageOf(thrown)})`)
+      if (advice) steps.print('warning', advice)
+    })
   })
   const rest = areaNames.filter((name) => name !== 'networks' && name !== 'settings')
   await undoAreas(teardown, leftovers, rest)
   const { bridge } = installation.config
   if (!isStarlingBridgeName(bridge) && (await hasLink(bridge)))
     steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
-  // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
-  // forwarding on, because another program may rely on it.
+  // Docker and another agent keep forwarding on.
   const unrestrictedFamilies =
-    steps.reported.length > 0
+    steps.reported.length > 0 && !steps.isDryRun
       ? await findFamiliesWithOpenForwarding(listOwnNftTables(features))
       : []
   if (unrestrictedFamilies.length > 0)
@@ -126,19 +144,21 @@ async function undoAreas(
   leftovers: readonly RuntimeCleanupPlan[],
   names: readonly AreaName[],
 ): Promise<void> {
-  const results: boolean[] = []
-  for (const name of names)
-    results.push(
-      await teardown.changes.journal.undo(name, await findUndos(teardown, leftovers, name)),
-    )
-  if (results.includes(false)) throw incomplete()
+  for (const name of names) await teardown.changes.undo(await findUndos(teardown, leftovers, name))
 }
 
-const incomplete = (): CommandError =>
-  new CommandError(
-    'not-removed',
-    `not everything was undone: fix what the warnings name, or delete its line from the journal in ${dirname(defaultSettingsPath)}, and run the command again`,
-  )
+function assertComplete({ changes: { journal } }: Teardown): void {
+  if (journal.writeFailure)
+    throw new CommandError(
+      'not-removed',
+      `the journal still lists changes that have been undone: ${journal.writeFailure}, and run the command again`,
+    )
+  if (journal.hasFailed || journal.hasDamage)
+    throw new CommandError(
+      'not-removed',
+      `not everything was undone: fix what the warnings name, or delete its line from the journal in ${dirname(defaultSettingsPath)}, and run the command again`,
+    )
+}
 
 async function assertNetworkNotInUse(
   { config, status }: Installation,

@@ -36,7 +36,13 @@ export async function findInstallation(
   onInvalid?: (problem: string) => void,
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): LoadedConfig => {
-    const loaded = loadConfig({ schema, args: words, env: given, commandFlags })
+    const loaded = loadConfig({
+      schema,
+      args: words,
+      env: given,
+      commandFlags,
+      allowsMissingKey: true,
+    })
     if (loaded.ok) return loaded
     const problem = loaded.problems.map(formatConfigProblem).join('. ')
     if (!onInvalid) throw new CommandError('usage', problem)

@@ -6,16 +6,19 @@ import { readStoredLockOuts } from '../../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf, keyChangesFilesOf } from '../../config/key-changes.ts'
 import type { KeyHistory, KeyState } from '../../wire/key-history.ts'
+import { journalForSettings } from '../changes/host-changes.ts'
+import type { Journal } from '../changes/journal.ts'
+import type { JournalFile } from '../changes/journal-file.ts'
+import { areSettingsInstalled, rewriteFile } from '../changes/settings.ts'
 import { shellOf } from '../find-service.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
-import {
-  findSettingsFile,
-  replaceFileKeepingPermissions,
-  settingNotEditableError,
-} from '../settings-file.ts'
+import { findSettingsFile, settingNotEditableError } from '../settings-file.ts'
 
 export interface ClusterKeyFile extends KeyState {
   readonly path: string
+  /** True if `starling down --delete-settings` is to remove a key that starling writes here. */
+  readonly isInstalled: boolean
+  readonly journalFile: JournalFile
   readonly stateDir: string
   readonly isAgentRunning: boolean
   /** The words that run `starling` on this host. */
@@ -50,6 +53,8 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
     throw settingNotEditableError(`the running agent does not read ${path}`, 'restart it first')
   return {
     path,
+    isInstalled: areSettingsInstalled(settings.path, settings.service),
+    journalFile: journalForSettings(config, settings),
     key,
     changes,
     lockedOut: readStoredLockOuts(stateDir),
@@ -64,17 +69,15 @@ export async function loadClusterKeyFile(options: CommonOptions): Promise<Cluste
  * crash in between leaves the old key in force.
  */
 export async function writeClusterKeyFile(
-  path: string,
+  { path, isInstalled: takesOver }: Pick<ClusterKeyFile, 'path' | 'isInstalled'>,
   { key, changes }: KeyHistory,
+  journal: Journal,
 ): Promise<void> {
   // An invitation has no finished rotations. The history on disk stays valid if it leads to the same key.
+  const contents = `${formatKeyChanges(changes).join('\n')}\n`
   if (changes.length > 0)
-    await replaceFileKeepingPermissions(
-      keyChangesFileOf(path),
-      `${formatKeyChanges(changes).join('\n')}\n`,
-      path,
-    )
-  await replaceFileKeepingPermissions(path, `${key}\n`)
+    await rewriteFile(journal, { path: keyChangesFileOf(path), contents, takesOver, like: path })
+  await rewriteFile(journal, { path, contents: `${key}\n`, takesOver })
   const [, besideLink] = keyChangesFilesOf(path)
   if (changes.length > 0 && besideLink) await rm(besideLink, { force: true })
 }

@@ -22,6 +22,7 @@ import {
   offerOfLine,
 } from '../../wire/key-history.ts'
 import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
+import { Journal } from '../changes/journal.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import { lockSettings } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
@@ -232,7 +233,11 @@ async function writeAndActivateKey(
   { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {
   await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
-    writeClusterKeyFile(file.path, applyKeyChange(file, change, file.status?.keyIds)),
+    writeClusterKeyFile(
+      file,
+      applyKeyChange(file, change, file.status?.keyIds),
+      new Journal(file.journalFile, steps),
+    ),
   )
   if (!file.isAgentRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')

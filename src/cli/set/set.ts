@@ -8,19 +8,16 @@ import { isSubnetOfPool } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../core/text/format-list.ts'
 import { summarizeStatus } from '../../messages/status/summary.ts'
-import { CodedError } from '../../ports/errors.ts'
+import { CodedError, errorMessageOf } from '../../ports/errors.ts'
+import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { Host } from '../changes/area.ts'
-import { HostChanges } from '../changes/host-changes.ts'
+import { HostChanges, journalForSettings } from '../changes/host-changes.ts'
 import { findRuntimes, setUpContainerRuntimes } from '../changes/runtimes.ts'
+import { rewriteFile } from '../changes/settings.ts'
 import { shellOf } from '../find-service.ts'
 import type { Service } from '../service.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
-import {
-  findSettingsFile,
-  lockSettings,
-  replaceFileKeepingPermissions,
-  type SettingsFile,
-} from '../settings-file.ts'
+import { findSettingsFile, lockSettings, type SettingsFile } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import {
   isNetworkUp,
@@ -78,57 +75,53 @@ async function applyEditsAndRestart(
     mayOpenFirewall: options.openFirewall === true,
     steps,
   }
-  const changes = HostChanges.forSettingsAt(file.path, host)
-  const former = changesForPresentSettings(file, changes)
+  const changes = new HostChanges(host, journalForSettings(plan.config, { ...file, service }))
+  const former = loadFormerSettings(file)
   // A file that neither a service nor an agent reads may be meant for another host.
   const isFileInUse = file.service !== undefined || file.runningAgentSettings !== undefined
-  if (isFileInUse) await changes.prepareKernel()
-  await former?.recordPresentState()
-  const { newContents } = plan
-  const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
-  if (newContents === undefined)
-    steps.print('settings', `kept ${file.path}, which already has ${values}`)
-  else
-    await steps.perform('settings', ['write', `${values} to ${file.path}`], () =>
-      replaceFileKeepingPermissions(file.path, newContents),
-    )
-  for (const warning of [...plan.warnings, ...warningsOfSwitches(plan, [...edits.keys()])])
-    steps.print('warning', warning)
-  await changes.prepareStart()
-
-  const isCurrent = newContents === undefined && agentUsesEditedValues(file, plan, edits)
-  if (!isCurrent && !service) {
-    const fix = file.runningAgentSettings
-      ? 'restart the agent, then run this command again'
-      : 'no agent runs; the next start takes the settings'
-    steps.print('service', fix)
-    if (isFileInUse && !file.runningAgentSettings) await changes.undoUnwanted()
-    return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
-  }
+  const isCurrent = plan.newContents === undefined && agentUsesEditedValues(file, plan, edits)
+  const isLeftToOperator = !isCurrent && !service
   const polling = { features, logCommand: shellOf(service).log, hasFailed: service?.hasFailed }
   const { socket } = plan.config
   const timeoutMs = options.timeout * 1_000
   const orRollBack = async (thrown: unknown): Promise<never> => {
-    if (!(thrown instanceof CodedError) || !service || newContents === undefined) throw thrown
-    throw await rollBackSettings({ file, plan, service, former })
+    if (!(thrown instanceof CodedError) || !service || plan.newContents === undefined) throw thrown
+    throw await rollBackSettings({ file, plan, service, former, changes })
   }
-  if (isCurrent) steps.print('service', 'the agent already runs with these settings')
-  else if (service)
-    await steps
-      .perform('service', service.restartAction, async () => {
-        await service.restart()
-        await waitUntilAgentAnswers(socket, timeoutMs, polling)
-      })
-      .catch(orRollBack)
-  // Without a restart, the agent may lack what somebody has written into the file by hand.
-  const hasAllSettings =
-    !isCurrent || listDifferingKeys(plan, file.runningAgentSettings ?? []).length === 0
-  // A former device may be in the way. The rest waits, because a rollback would need the former ports.
-  if (hasAllSettings) await changes.undoUnwanted(['agent'])
-  const status = steps.isDryRun
-    ? undefined
-    : await pollStatusUntilNetworkIsUp(socket, timeoutMs, polling).catch(orRollBack)
-  if (hasAllSettings) await changes.undoUnwanted(['service', 'kernel', 'firewall'])
+  let status = undefined as StatusResponse | undefined
+  await changes.transition({
+    from: former,
+    to: plan,
+    leavesKernelAlone: !isFileInUse,
+    writeSettings: () => writeSettings({ file, plan, changes }, edits, steps),
+    async startAgent() {
+      if (isCurrent) {
+        steps.print('service', 'the agent already runs with these settings')
+        // Without a restart, the agent may lack what somebody has written into the file by hand.
+        return listDifferingKeys(plan, file.runningAgentSettings ?? []).length === 0
+      }
+      if (!service) {
+        const fix = file.runningAgentSettings
+          ? 'restart the agent, then run this command again'
+          : 'no agent runs; the next start takes the settings'
+        steps.print('service', fix)
+        return isFileInUse && !file.runningAgentSettings
+      }
+      await steps
+        .perform('service', service.restartAction, async () => {
+          await service.restart()
+          await waitUntilAgentAnswers(socket, timeoutMs, polling)
+        })
+        .catch(orRollBack)
+      return true
+    },
+    async awaitNetwork() {
+      if (steps.isDryRun || isLeftToOperator) return
+      status = await pollStatusUntilNetworkIsUp(socket, timeoutMs, polling).catch(orRollBack)
+    },
+  })
+  if (isLeftToOperator)
+    return { code: exitCode.success, needsRestart: file.runningAgentSettings !== undefined }
   if (status) printNetworkStatus(status, steps)
   const runtimes = await findRuntimes(plan.config, features, 'planUpdate')
   const code = await setUpContainerRuntimes(runtimes, host, changes.journal)
@@ -140,13 +133,26 @@ async function applyEditsAndRestart(
   return { code, needsRestart: false }
 }
 
+async function writeSettings(
+  { file: { path }, plan, changes }: Pick<Rollback, 'file' | 'plan' | 'changes'>,
+  edits: SettingEdits,
+  steps: StepReporter,
+): Promise<void> {
+  const { newContents: contents } = plan
+  const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
+  if (contents === undefined) steps.print('settings', `kept ${path}, which already has ${values}`)
+  else
+    await steps.perform('settings', ['write', `${values} to ${path}`], () =>
+      rewriteFile(changes.journal, { path, contents }),
+    )
+  for (const warning of [...plan.warnings, ...warningsOfSwitches(plan, [...edits.keys()])])
+    steps.print('warning', warning)
+}
+
 /** Undefined if the file is invalid, and the edits repair it. */
-function changesForPresentSettings(
-  file: SettingsFile,
-  changes: HostChanges,
-): HostChanges | undefined {
+function loadFormerSettings(file: SettingsFile): Host['loaded'] | undefined {
   try {
-    return changes.withSettings(file.load())
+    return file.load()
   } catch (thrown) {
     if (thrown instanceof CommandError) return undefined
     throw thrown
@@ -204,7 +210,8 @@ interface Rollback {
   readonly file: SettingsFile
   readonly plan: SettingsChangePlan
   readonly service: Service
-  readonly former: HostChanges | undefined
+  readonly former: Host['loaded'] | undefined
+  readonly changes: HostChanges
 }
 
 /** Returns the host to its former settings, and restarts the agent. Returns an error that describes the rollback. */
@@ -213,17 +220,20 @@ async function rollBackSettings({
   plan,
   service,
   former,
+  changes,
 }: Rollback): Promise<CommandError> {
   const cause = await service.readLastError()
-  await replaceFileKeepingPermissions(path, plan.currentContents)
-  const restart = async () => {
-    await former?.prepareKernel()
-    await former?.prepareStart()
-    await service.restart()
-    return !(await service.hasFailed())
+  await rewriteFile(changes.journal, { path, contents: plan.currentContents })
+  let hasRecovered = false
+  const startAgent = async () => {
+    const hasFailed = await service.restart().then(service.hasFailed, () => true)
+    hasRecovered = !hasFailed
+    return true
   }
-  const hasRecovered = await restart().catch(() => false)
-  await former?.undoUnwanted()
+  // The error below says how the rollback has ended.
+  await (former ? changes.transition({ from: plan, to: former, startAgent }) : startAgent()).catch(
+    (thrown) => changes.journal.warn(errorMessageOf(thrown)),
+  )
   const outcome = hasRecovered ? 'and the agent runs again' : 'but the agent fails with that too'
   return new CommandError(
     'service-failed',

@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
+import { draftPathOf, replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
@@ -81,7 +81,9 @@ export async function assertMayInstallTarball(): Promise<void> {
  */
 async function installProgramFiles(files: readonly string[]): Promise<void> {
   const list = join(installRecordDirectory, 'files')
-  const obsolete = (await readLinesOrEmpty(list)).filter((file) => !files.includes(file))
+  const obsolete = (await readLinesOrEmpty(list)).filter(
+    (file) => !files.includes(file) && !file.split('/').includes('..'),
+  )
   await createReadableDirectory(dirname(installDirectory))
   // Reset owner and mode even on existing directories: the tarball may have been unpacked in place with any owner and
   // mode.
@@ -156,7 +158,7 @@ async function writeFileAtomically(
   mode = 0o644,
 ): Promise<void> {
   await createReadableDirectory(dirname(path))
-  await replaceFileAtomically(path, contents, mode, `${path}.starling-draft`)
+  await replaceFileAtomically(path, contents, mode, draftPathOf(path))
 }
 
 /**

@@ -20,10 +20,10 @@ import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { Host } from '../changes/area.ts'
 import { openFirewallFlag } from '../changes/firewall.ts'
-import { HostChanges } from '../changes/host-changes.ts'
+import { HostChanges, journalForSettings } from '../changes/host-changes.ts'
 import type { Journal } from '../changes/journal.ts'
 import { findRuntimes, setUpContainerRuntimes } from '../changes/runtimes.ts'
-import { creationOfSettings } from '../changes/settings.ts'
+import { areSettingsInstalled, creationOfSettings } from '../changes/settings.ts'
 import type { CliFeatures, Takeover } from '../feature.ts'
 import { findService, shellOf } from '../find-service.ts'
 import { askAgentToReloadClusterKey, writeClusterKeyFile } from '../key/key-file.ts'
@@ -155,30 +155,29 @@ async function bringUp(
   const host: Host = { loaded: plan, features, service, mayOpenFirewall, steps }
   // Without a service, this may be a user who only prepares settings, and cannot create the lock.
   using _lock = service && !steps.isDryRun ? await lockSettings(plan.config.socket) : undefined
-  const changes = HostChanges.forSettingsAt(plan.path, host)
-  await changes.prepareKernel()
-  if (isRunningFromTarball()) await installTarball(steps, options.features)
-  if (!isFirstRun) await service?.upgrade?.(plan, steps)
-  const isRunning = await isRunningWithPlannedSettings(plan, service)
-  for (const takeOver of takeovers) await takeOver({ isFirstRun }, steps)
-  await writeSettings(plan, host, changes.journal)
-  const { newerKey } = plan
-  if (newerKey)
-    await steps.perform(
-      'key',
-      ['write', `the invitation's newer key to ${newerKey.file}`],
-      async () => {
-        await writeClusterKeyFile(newerKey.file, newerKey)
-        if (isRunning) await askAgentToReloadClusterKey(plan.config.socket)
-      },
-    )
-  await changes.prepareStart()
-  await service?.start({ ...plan, isRunning }, steps)
-  if (isRunning) steps.print('service', 'the agent is running')
-  else if (!service)
-    steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
+  const changes = new HostChanges(host, journalForSettings(plan.config, { ...plan, service }))
+  let isRunning = false
+  await changes.transition({
+    from: undefined,
+    to: plan,
+    async writeSettings() {
+      if (isRunningFromTarball()) await installTarball(steps, options.features)
+      if (!isFirstRun) await service?.upgrade?.(plan, steps)
+      isRunning = await isRunningWithPlannedSettings(plan, service)
+      for (const takeOver of takeovers) await takeOver({ isFirstRun }, steps)
+      await writeSettings(plan, host, changes)
+      await takeNewerKey(plan, host, changes.journal, { isRunning })
+    },
+    async startAgent() {
+      if (plan.path) await changes.apply('settings', service?.findMissingLink?.(plan.path) ?? [])
+      await service?.start({ ...plan, isRunning }, steps)
+      if (isRunning) steps.print('service', 'the agent is running')
+      else if (!service)
+        steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
+      return isRunning || service !== undefined
+    },
+  })
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
-  if (!agentCommand) await changes.undoUnwanted()
   const setUpRuntimes = async () => {
     const runtimes = await findRuntimes(plan.config, features, 'planSetup')
     if (runtimes.length === 0)
@@ -246,16 +245,33 @@ async function warnOfOpenHost(
     )
 }
 
+async function takeNewerKey(
+  { newerKey, config, path = '' }: UpCommandPlan,
+  { service, steps }: Host,
+  journal: Journal,
+  { isRunning }: { readonly isRunning: boolean },
+): Promise<void> {
+  if (!newerKey) return
+  const what = `the invitation's newer key to ${newerKey.file}`
+  await steps.perform('key', ['write', what], async () => {
+    const isInstalled = areSettingsInstalled(path, service)
+    await writeClusterKeyFile({ path: newerKey.file, isInstalled }, newerKey, journal)
+    if (isRunning) await askAgentToReloadClusterKey(config.socket)
+  })
+}
+
 async function writeSettings(
   plan: UpCommandPlan,
   { service, steps }: Host,
-  journal: Journal,
+  changes: HostChanges,
 ): Promise<void> {
   const { config, filesToCreate, path = serviceEnvironmentFile } = plan
   const creation = creationOfSettings(filesToCreate)
   if (filesToCreate.size === 0) steps.print('settings', `kept ${path}`)
-  // Without a service, the files may be meant for another host, or for a user who cannot write the journal.
-  else await journal.apply('settings', [service ? creation : { ...creation, undo: [] }])
+  else
+    await changes.apply('settings', [
+      areSettingsInstalled(path, service) ? creation : { ...creation, entries: [] },
+    ])
   for (const warning of [...plan.warnings, ...warningsOfSwitches(plan)])
     steps.print('warning', warning)
   const admission =

@@ -27,7 +27,9 @@ export class IpForwardingResource implements KernelResource<DesiredForwardingSta
 
   desired(): DesiredForwardingState | 'undecided' {
     const families = this.#context.config.pools.map(({ prefix }) => prefix.family)
-    return this.links ? { families, links: this.links } : 'undecided'
+    // A node that has left or was purged forwards nothing, and may have switched forwarding off again.
+    const isIdle = ['left', 'purged'].includes(this.#context.phase)
+    return this.links && !isIdle ? { families, links: this.links } : 'undecided'
   }
 
   handleOutcome(

@@ -1,24 +1,20 @@
-/** Installs and removes starling's CNI plugin and its network configuration files. */
+/** Installs and inspects starling's CNI plugin and its network configuration files. */
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm } from 'node:fs/promises'
-import { basename, dirname, extname, join, resolve } from 'node:path'
+import { dirname, extname, join, resolve } from 'node:path'
 import { readInterfaceMtu } from '../../adapters/host/mtu.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import { decodeText } from '../../wire/files/text.ts'
+import { addChecksum, readUneditedNetworkName } from './authorship.ts'
 import {
   InstallationError,
-  isTemporaryFile,
   replaceIfChanged,
   rethrowAsInstallationError,
 } from './installed-file.ts'
-import {
-  addMissingPlugins,
-  isSymlinkDanglingInContainer,
-  listPluginFilesWeInstalled,
-} from './standard-plugins.ts'
+import { addMissingPlugins, isSymlinkDanglingInContainer } from './standard-plugins.ts'
 import {
   commonCniVersions,
   conflistFileName,
@@ -50,6 +46,8 @@ export interface CniInstallRequest extends CniDirectories {
   /** The socket that the plugin should call, or undefined for the plugin's default. */
   readonly cniSocket: string | undefined
   readonly isKubernetes?: boolean
+  /** True for an agent that maintains the network files, and so also reverts edits. */
+  readonly repairs?: boolean
 }
 
 export interface CniInstallResult {
@@ -91,8 +89,12 @@ export async function installCniPluginAndNetworks(
     const path = join(confDir, conflistFileName(name))
     const network = { name, bridge, mtu, further, dns, failsAtCheck, versions }
     await assertNotForeignFile(path)
-    await replaceIfChanged(path, formatConflist(network), 0o644)
-    conflists.push(path)
+    if (existsSync(path) && !wanted.repairs && readUneditedNetworkName(path) === undefined)
+      warnings.push(`kept ${path}, which has been edited: remove it to get a new one`)
+    else {
+      await replaceIfChanged(path, addChecksum(formatConflist(network)), 0o644)
+      conflists.push(path)
+    }
   }
   return { binary, conflists, versions, warnings }
 }
@@ -111,23 +113,15 @@ export async function installPlugin(
     const message = `${source} is missing: this starling was built without a C compiler; build it with one (gcc)`
     throw new InstallationError('no-plugin', message)
   }
-  const socketFile = join(directory, socketFileOf(name))
+  const path = join(directory, name)
+  if (await isScript(path))
+    throw new InstallationError('foreign', `${path} is a script of yours: rename or remove it`)
+  const socketFile = socketFileOf(path)
   if (cniSocket === undefined)
     await rethrowAsInstallationError(() => rm(socketFile, { force: true }))
   else await replaceIfChanged(socketFile, `${cniSocket}\n`, 0o644)
-  const path = join(directory, name)
   await replaceIfChanged(path, await readFile(source), 0o755)
   return path
-}
-
-export const listPluginFiles = (directory: string, name: string): string[] =>
-  [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
-
-/** Undoes `installPlugin`, and returns the removed files. */
-export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
-  const paths = listPluginFiles(directory, name)
-  for (const path of paths) await rethrowAsInstallationError(() => rm(path))
-  return paths
 }
 
 /** Returns the socket that each installed plugin calls, or undefined for a plugin that uses the default. */
@@ -144,39 +138,6 @@ export function socketsOfInstalledPlugins(
       return text?.split('\n')[0]
     }),
   )
-}
-
-/** Removes starling's CNI plugins and network files, and returns their paths. */
-export async function uninstallCniPluginAndNetworks(
-  directories: CniDirectories,
-): Promise<readonly string[]> {
-  const ours = await installedFiles(directories)
-  await rethrowAsInstallationError(async () => {
-    for (const path of ours) await rm(path, { recursive: true })
-  })
-  return ours
-}
-
-/** Lists the files that starling has installed. Leaves out network configuration files that starling did not write. */
-export async function installedFiles({
-  binDir,
-  confDir,
-}: CniDirectories): Promise<readonly string[]> {
-  const ours: string[] = []
-  for (const path of await listNetworkFiles(confDir)) {
-    const name = parseOwnNetworkName(decodeText(await readFile(path)))
-    // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
-    if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
-  }
-  const binDirs = binDir === undefined ? defaultPluginDirectories : [binDir]
-  for (const directory of [confDir, ...binDirs]) {
-    const names = existsSync(directory) ? await readdir(directory) : []
-    const named = directory === confDir ? [] : [ipamPluginName, socketFileOf(ipamPluginName)]
-    const found = names.filter((name) => named.includes(name) || isTemporaryFile(name))
-    ours.push(...found.map((name) => join(directory, name)))
-  }
-  for (const directory of binDirs) ours.push(...(await listPluginFilesWeInstalled(directory)))
-  return ours
 }
 
 interface UnreadableFile {
@@ -237,32 +198,12 @@ export async function inspectCniInstallation({
   }
 }
 
-/**
- * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. The file
- * counts as edited if it differs from what we would generate without DNS settings.
- */
-export async function readGeneratedNetworkName(
-  path: string,
-  bridge: string,
-): Promise<string | undefined> {
-  const text = decodeText(await readFile(path))
-  const name = parseOwnNetworkName(text)
-  if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
-  const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
-  const found = await findStandardPlugins(undefined)
-  // Agents up to version 0.3.0 kept a faulty plugin outside Kubernetes too.
-  return [withoutFaultyPlugin(found), found].some(
-    (plugins) => text === formatConflist({ ...plugins, name, bridge, mtu }),
-  )
-    ? name
-    : undefined
-}
-
 export async function compareWithBundledPlugin(
   path: string,
 ): Promise<CniInstallationState['plugin']> {
   if (!existsSync(path)) return 'absent'
   if (!existsSync(bundledPluginPath())) return 'unknown'
+  if (await isScript(path)) return 'unknown'
   return (await readFile(path)).equals(await readFile(bundledPluginPath())) ? 'same' : 'other'
 }
 
@@ -366,7 +307,11 @@ function readProgramOutput(
   })
 }
 
-const socketFileOf = (plugin: string): string => `${plugin}.socket`
+/** The operator may have wrapped the plugin. */
+const isScript = async (path: string): Promise<boolean> =>
+  existsSync(path) && (await readFile(path, 'latin1')).startsWith('#!')
+
+export const socketFileOf = (plugin: string): string => `${plugin}.socket`
 
 /** Returns the path of the bundled plugin binary. */
 const bundledPluginPath = (): string => {

@@ -8,6 +8,14 @@ import { createNewFileAtomically, replaceFileAtomically } from '../../adapters/h
 import { CodedError, errorCodeOf } from '../../ports/errors.ts'
 import { ipamPluginName } from './wire/conflist.ts'
 
+export interface InstalledFiles {
+  readonly files: readonly string[]
+  /** They go after the files, if they are empty by then. */
+  readonly directories: readonly string[]
+  /** The files that use or resemble starling's, but that the operator has written or changed. */
+  readonly kept: readonly string[]
+}
+
 /** An installation failed. Files that were already written remain, which is harmless. */
 export class InstallationError extends CodedError<
   'no-plugin' | 'no-bridge-plugin' | 'no-common-version' | 'foreign' | 'unwritable'

@@ -48,7 +48,12 @@ export function maintainCniNetworkFile(options: {
       if (written === undefined || !(await isInstallationIntact(written))) {
         const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
         written = await snapshotInstallation(
-          await installCniPluginAndNetworks({ ...places, ...host, networks: ['starling'] }),
+          await installCniPluginAndNetworks({
+            ...places,
+            ...host,
+            networks: ['starling'],
+            repairs: true,
+          }),
         )
       }
       reportWriteFailure(undefined)

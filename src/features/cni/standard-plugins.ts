@@ -8,7 +8,8 @@
 import { existsSync, lstatSync } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { createIfMissing, replaceIfChanged } from './installed-file.ts'
+import { isAsInstalled, isOwnPlugin } from './authorship.ts'
+import { createIfMissing, type InstalledFiles, replaceIfChanged } from './installed-file.ts'
 import { optionalPlugins } from './wire/conflist.ts'
 
 /**
@@ -33,9 +34,9 @@ export async function addMissingPlugins(
 ): Promise<void> {
   if (!existsSync(source)) return
   const missing = standardPluginNames.filter((name) => !lstatIfExists(join(binDir, name)))
-  const wanted = [...missing, ...(await pluginsWeInstalled(binDir))]
+  const wanted = [...missing, ...pluginsWeInstalled(binDir)]
   if (wanted.length === 0) return
-  const libraries = (await readdir(source)).filter((file) => file.includes('.so'))
+  const libraries = (await readdir(source)).filter(isLibrary)
   for (const file of [...libraries, ...wanted])
     await replaceIfChanged(
       join(binDir, pluginFolderName, file),
@@ -47,24 +48,32 @@ export async function addMissingPlugins(
 }
 
 /** Lists what `addMissingPlugins` installed, except for plugins that have been replaced since. */
-export async function listPluginFilesWeInstalled(binDir: string): Promise<readonly string[]> {
-  return [...(await pluginsWeInstalled(binDir)), pluginFolderName]
-    .map((name) => join(binDir, name))
-    .filter((path) => existsSync(path))
+export async function findAddedPlugins(binDir: string): Promise<InstalledFiles> {
+  const folder = join(binDir, pluginFolderName)
+  const hasFolder = lstatIfExists(folder)?.isDirectory() === true
+  const { own = [], kept = [] } = Object.groupBy(hasFolder ? await readdir(folder) : [], (name) =>
+    (isLibrary(name) || standardPluginNames.some((each) => each === name)) &&
+    isAsInstalled(join(folder, name))
+      ? 'own'
+      : 'kept',
+  )
+  return {
+    files: [
+      ...pluginsWeInstalled(binDir).map((name) => join(binDir, name)),
+      ...own.map((name) => join(folder, name)),
+    ],
+    directories: hasFolder ? [folder] : [],
+    kept: kept.map((name) => join(folder, name)),
+  }
 }
+
+const isLibrary = (name: string): boolean => /\.so(\.\d+)*$/.test(name)
 
 /** True for a symbolic link that is dangling inside this container but may resolve on the node. */
 export const isSymlinkDanglingInContainer = (path: string): boolean =>
   existsSync(imagePluginDirectory) && lstatIfExists(path) !== undefined && !existsSync(path)
 
-async function pluginsWeInstalled(binDir: string): Promise<readonly string[]> {
-  const added: string[] = []
-  for (const name of standardPluginNames) {
-    const path = join(binDir, name)
-    if (lstatIfExists(path)?.isFile() && (await readFile(path)).includes(pluginFolderName))
-      added.push(name)
-  }
-  return added
-}
+const pluginsWeInstalled = (binDir: string): readonly string[] =>
+  standardPluginNames.filter((name) => isOwnPlugin(join(binDir, name)))
 
 const lstatIfExists = (path: string) => lstatSync(path, { throwIfNoEntry: false })

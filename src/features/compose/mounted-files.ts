@@ -1,6 +1,6 @@
 /** Writes the files that members mount, in place. A container may change its own in any way. */
 
-import { chmod, chown, type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
+import { chmod, chown, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -39,8 +39,7 @@ export class MountedFiles {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
       if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
       this.#macByPath.set(path, macInHostsFile(file.text))
-      // Docker makes a directory in the place of a missing file.
-      await rm(path, { force: true, recursive: true })
+      await removeFileOrItsStandIn(path)
       await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))
       await chmod(path, 0o644)
     })
@@ -56,7 +55,7 @@ export class MountedFiles {
     if (names.length > 0) this.#searchOrders.clear()
     for (const path of names.map((name) => join(this.#directory, name))) {
       this.#macByPath.delete(path)
-      await rm(path, { force: true, recursive: true })
+      await removeFileOrItsStandIn(path)
     }
   }
 
@@ -65,7 +64,8 @@ export class MountedFiles {
       if (owner !== mac) continue
       await edit(path, async (text, file) => {
         const filled = fillHostsFile(text, this.#addressesOf)
-        await file.write(filled, 0, 'latin1')
+        const { bytesWritten } = await file.write(filled, 0, 'latin1')
+        if (bytesWritten < filled.length) throw new Error(`cannot write all of ${path}`)
         await file.truncate(filled.length)
       })
     }
@@ -88,6 +88,10 @@ export class MountedFiles {
     )
   }
 }
+
+/** Docker makes an empty directory in the place of a missing file. */
+const removeFileOrItsStandIn = (path: string): Promise<void> =>
+  rmdir(path).catch(() => rm(path, { force: true }))
 
 /** Leaves a file alone that its container has made immutable or huge. */
 async function edit(

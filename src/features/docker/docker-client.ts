@@ -23,6 +23,7 @@ export interface DockerNetwork {
   readonly subnets: readonly string[]
   readonly families: readonly (4 | 6)[]
   readonly options: ReadonlyMap<string, string>
+  readonly hasLabels?: boolean
 }
 
 export interface InspectedContainer {
@@ -313,6 +314,7 @@ function parseNetwork(value: unknown): DockerNetwork {
       ...(network.EnableIPv6 === true ? [6 as const] : []),
     ],
     options: new Map(options.map(([name, text]) => [name, stringOrEmpty(text)])),
+    hasLabels: Object.keys(objectOrEmpty(network.Labels)).length > 0,
   }
 }
 

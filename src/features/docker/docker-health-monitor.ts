@@ -1,6 +1,7 @@
 /** Reports problems that prevent Docker's containers from starting or from resolving each other. */
 
-import { readFile, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
+import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
@@ -109,7 +110,11 @@ export class DockerHealthMonitor {
     this.#setNetworkName(name)
     this.checkNetwork()
     // Ignore write errors. Disk problems are reported elsewhere, and the agent still has the network's name in memory.
-    if (isNew) await writeFile(networkNameFilePath(stateDir), `${name}\n`).catch(() => undefined)
+    const file = networkNameFilePath(stateDir)
+    if (isNew)
+      await replaceFileAtomically(file, `${name}\n`, 0o600, `${file}.${process.pid}.tmp`).catch(
+        () => undefined,
+      )
   }
 
   checkNetwork(): void {

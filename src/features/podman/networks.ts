@@ -10,6 +10,8 @@ export interface PodmanNetwork {
   readonly name: string
   readonly driver: string
   readonly options: ReadonlyMap<string, string>
+  /** True if it has labels or resolvers, which starling gives no network. */
+  readonly hasExtras?: boolean
 }
 
 /** The driver's name, which podman takes from the plugin's file name. */
@@ -19,11 +21,15 @@ export const podmanDriverName = 'starling'
 export const readPodmanNetworkBackend = (): Promise<string> =>
   runPodman(['info', '--format', '{{.Host.NetworkBackend}}'])
 
+type ListedNetwork = Record<'name' | 'driver', string> &
+  Partial<Record<'options' | 'labels' | 'network_dns_servers', object>>
+
 export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
   const text = await runPodman(['network', 'ls', '--format', 'json'])
   try {
-    const listed = JSON.parse(text) as { name: string; driver: string; options?: object }[]
-    return listed.map(({ name, driver, options }) => ({
+    const listed = JSON.parse(text) as ListedNetwork[]
+    return listed.map(({ name, driver, options, labels, network_dns_servers }) => ({
+      hasExtras: [labels, network_dns_servers].some((each) => Object.keys(each ?? {})[0]),
       name,
       driver,
       options: new Map(Object.entries(options ?? {})),
@@ -36,12 +42,10 @@ export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
   }
 }
 
-/** Returns the names of the podman networks that use starling's driver. Empty if podman is not installed. */
-export async function listStarlingNetworks(): Promise<readonly string[]> {
+/** Returns the podman networks that use starling's driver. Empty if podman is not installed. */
+export async function listStarlingNetworks(): Promise<readonly PodmanNetwork[]> {
   try {
-    return (await listNetworks())
-      .filter((each) => each.driver === podmanDriverName)
-      .map(({ name }) => name)
+    return (await listNetworks()).filter((each) => each.driver === podmanDriverName)
   } catch (thrown) {
     if (thrown instanceof PodmanError && thrown.code === 'no-podman') return []
     throw thrown
@@ -62,6 +66,16 @@ export async function listContainersOnNetwork(network: string): Promise<readonly
 export async function createNetwork(network: PodmanNetwork): Promise<void> {
   await runPodman(networkCreateArgs(network))
 }
+
+export async function removeNetwork(name: string): Promise<void> {
+  await runPodman(['network', 'rm', '--', name])
+}
+
+/** True if the network has just what `starling podman network` gives it, so that removing it loses nothing. */
+export const isAsStarlingCreatesIt = ({ options, hasExtras }: PodmanNetwork): boolean =>
+  !hasExtras &&
+  options.has('bridge') &&
+  options.keys().every((key) => ['bridge', 'mtu', 'cni_path'].includes(key))
 
 export const formatCommandToCreatePodmanNetwork = (network: PodmanNetwork): string =>
   ['podman', ...networkCreateArgs(network).map(quoteShellWord)].join(' ')

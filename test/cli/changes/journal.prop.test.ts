@@ -4,20 +4,20 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BaseChain } from '../../../src/adapters/firewall/evaluate-chains.ts'
 import { planOpenings } from '../../../src/adapters/firewall/frontends/plan-openings.ts'
+import { withRuntimeCopy } from '../../../src/adapters/firewall/frontends/rules.ts'
 import { findRefusals } from '../../../src/adapters/firewall/refusals.ts'
 import type { Host } from '../../../src/cli/changes/area.ts'
-import type { Change } from '../../../src/cli/changes/change.ts'
+import { type Change, type Entry, keyOf } from '../../../src/cli/changes/entry.ts'
 import { firewall } from '../../../src/cli/changes/firewall.ts'
-import { entriesToClose, reloadEntry } from '../../../src/cli/changes/firewall-undo.ts'
 import { Journal } from '../../../src/cli/changes/journal.ts'
 import { formatJournal, parseJournal } from '../../../src/cli/changes/journal-file.ts'
 import { StepReporter } from '../../../src/cli/step-reporter.ts'
-import { loadConfig, stringifySetting } from '../../../src/config/config.ts'
+import { stringifySetting } from '../../../src/config/config.ts'
 import { listFirewallNeeds } from '../../../src/config/firewall-needs.ts'
 import { features } from '../../../src/features/features.ts'
-import { settingsSchema } from '../../all-features.ts'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
+import { hostWith } from './host.ts'
 
 const anySettings = fc.record({
   port: fc.constantFrom('7871', '7881'),
@@ -40,7 +40,7 @@ type Site = typeof anySite extends fc.Arbitrary<infer Value> ? Value : never
 
 class Killed extends Error {}
 
-/** A rule is known by the command that removes it. */
+/** A rule is known by the key of its entry. */
 class ModelHost {
   readonly rules = new Set<string>()
   journalText = ''
@@ -56,14 +56,13 @@ class ModelHost {
   async run(settings: Settings | undefined, { fuel = Infinity, flags = ['--json'] } = {}) {
     this.#fuel = fuel
     const steps = new StepReporter(flags)
-    const journal = new Journal(this.#file, steps, this.#shell)
+    const journal = new Journal(this.#file, steps)
     const host = hostWith(settings ?? {}, steps)
     try {
-      if (settings) await journal.apply('firewall', this.#findMissing(host))
+      if (settings) await journal.apply('firewall', this.#findMissing(host), this.#planUndo)
       const made = await firewall.findMade(host, await journal.list('firewall'))
       const unwanted = settings ? await firewall.selectUnwanted(host, made) : made
-      const withoutReloads = unwanted.map((undo) => (undo.run ? { ...undo, check: 'false' } : undo))
-      await journal.undo('firewall', withoutReloads)
+      await journal.undo(unwanted, this.#planUndo)
     } catch (thrown) {
       if (!(thrown instanceof Killed)) throw thrown
     }
@@ -90,48 +89,40 @@ class ModelHost {
     return planOpenings(refusals, site, this.#site)
       .flatMap(({ steps }) => steps)
       .flatMap((step) => (step.type === 'command' ? [step] : []))
-      .flatMap(({ words, undo = [] }): Change[] => {
-        const entries = undo.flatMap(entriesToClose)
-        const rules = entries.flatMap(({ id, command = '' }) =>
-          id === reloadEntry.id ? [] : command,
-        )
+      .flatMap(({ words, adds = [] }): Change[] => {
+        const entries = adds.flatMap(withRuntimeCopy)
+        const rules = entries.map(keyOf)
         if (rules.every((rule) => this.rules.has(rule))) return []
         const run = async () => {
           this.#burnFuel()
           for (const rule of rules) this.rules.add(rule)
         }
-        return [{ subject: 'firewall', action: ['run', words.join(' ')], run, undo: entries }]
+        return [{ subject: 'firewall', action: ['run', words.join(' ')], run, entries }]
       })
   }
 
   readonly #file = {
-    read: async () => parseJournal(this.journalText, 'journal'),
+    path: 'journal',
+    read: async () => parseJournal(this.journalText),
     write: async (entries: Parameters<typeof formatJournal>[0]) => {
       this.#burnFuel()
       this.journalText = formatJournal(entries)
     },
   }
 
-  /** Every check but `false` passes. */
-  readonly #shell = async (line: string) => {
-    if (this.rules.has(line)) this.#burnFuel()
-    this.rules.delete(line)
-    return line === 'false' ? 'exit code 1' : undefined
+  readonly #planUndo = async (entry: Entry): Promise<Change | undefined> => {
+    const run = async () => {
+      this.#burnFuel()
+      this.rules.delete(keyOf(entry))
+    }
+    const removal = { subject: 'firewall', action: ['run', keyOf(entry)], run } as const
+    return this.rules.has(keyOf(entry)) ? removal : undefined
   }
 
   #burnFuel(): void {
     this.#fuel -= 1
     if (this.#fuel < 0) throw new Killed()
   }
-}
-
-function hostWith(settings: Settings, steps: StepReporter): Host {
-  const args = Object.entries({ ...settings, 'cluster-key': 'ab'.repeat(32) }).map(
-    ([key, value]) => `--${key}=${value}`,
-  )
-  const loaded = loadConfig({ schema: settingsSchema, args, env: {} })
-  if (!loaded.ok) assert.fail(loaded.problems.map(({ message }) => message).join())
-  return { loaded, features, service: undefined, mayOpenFirewall: true, steps }
 }
 
 function closedChainsOf(frontend: Site['frontend']): BaseChain[] {
@@ -174,8 +165,8 @@ test('wherever a command is killed, the journal alone undoes everything', () =>
   fc.assert(
     fc.asyncProperty(anySite, anyHistory, async (site, history) => {
       const host = await hostAfter(site, history)
-      const commands = host.journalText.split('\n').map((line) => line.split('\t').at(-1))
-      for (const rule of host.rules) assert.ok(commands.includes(rule), rule)
+      const listed = parseJournal(host.journalText).entries.map(keyOf)
+      for (const rule of host.rules) assert.ok(listed.includes(rule), rule)
       await host.run(undefined)
       assert.deepEqual([[...host.rules], host.journalText], [[], ''])
     }),

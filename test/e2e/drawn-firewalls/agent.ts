@@ -12,6 +12,7 @@ import {
   formatCommandLine,
   planOpenings,
 } from '../../../src/adapters/firewall/frontends/plan-openings.ts'
+import { commandToRemove } from '../../../src/adapters/firewall/frontends/rules.ts'
 import { runProgram } from '../../../src/adapters/firewall/program.ts'
 import { findRefusals } from '../../../src/adapters/firewall/refusals.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
@@ -118,11 +119,9 @@ export async function openFirewall(
     .flatMap(({ steps }) => steps)
     .filter((step) => step.type === 'command')
   for (const { words } of commands) sh(formatCommandLine(words))
-  const undos = commands.flatMap(({ undo = [] }) => undo.map(formatCommandLine))
-  const isReload = (line: string) => line.endsWith('--reload')
-  return [...undos.filter((line) => !isReload(line)).reverse(), ...undos.filter(isReload)].join(
-    '\n',
-  )
+  const undos = commands.flatMap(({ adds = [] }) => adds.map(commandToRemove)).reverse()
+  const reloads = commands.map(({ words }) => words).filter((words) => words.includes('--reload'))
+  return [...undos, ...reloads].map(formatCommandLine).join('\n')
 }
 
 /** Returns a function that judges a packet as `starling explain` does. */

@@ -5,10 +5,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
-import {
-  installPlugin,
-  uninstallCniPluginAndNetworks,
-} from '../../../src/features/cni/installation.ts'
+import { installPlugin } from '../../../src/features/cni/installation.ts'
+import { findCniFiles, removeFiles } from '../../../src/features/cni/removal.ts'
 import { ensureNativePluginBuilt } from './wire/plugins.ts'
 
 let directory: string
@@ -60,14 +58,23 @@ describe('the installation of the plugin', () => {
     assert.deepEqual(readdirSync(directory), ['starling-ipam'])
   })
 
+  it("neither replaces nor removes the operator's script of the same name", async () => {
+    const script = '#!/bin/sh\nSTARLING_CNI_SOCKET=/run/mine.sock exec /opt/mine\n'
+    writeFileSync(binary, script)
+    await assert.rejects(installPlugin(directory, undefined), /is a script of yours/)
+    const { files, kept } = await findCniFiles({ binDir: directory, confDir: directory })
+    assert.deepEqual([files, kept, readFileSync(binary, 'utf8')], [[], [binary], script])
+  })
+
   it('removes nothing that others have put there', async () => {
     await installPlugin(directory, undefined)
     writeFileSync(join(directory, '.bridge'), '')
-    const removed = await uninstallCniPluginAndNetworks({
+    const found = await findCniFiles({
       binDir: directory,
       confDir: join(directory, 'none'),
     })
-    assert.deepEqual(removed, [binary])
+    await removeFiles(found)
+    assert.deepEqual(found.files, [binary])
     assert.deepEqual(readdirSync(directory), ['.bridge'])
   })
 })

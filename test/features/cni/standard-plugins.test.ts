@@ -15,7 +15,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { before, type TestContext, test } from 'node:test'
-import { uninstallCniPluginAndNetworks } from '../../../src/features/cni/installation.ts'
+import { findCniFiles, removeFiles } from '../../../src/features/cni/removal.ts'
 import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
 import { projectRoot } from '../../project-root.ts'
 import { ensureNativePluginBuilt } from './wire/plugins.ts'
@@ -36,7 +36,7 @@ function node(t: TestContext) {
     source,
     at: (name = '') => join(binDir, name),
     add: () => addMissingPlugins(binDir, { launcher, source }),
-    remove: () => uninstallCniPluginAndNetworks({ binDir, confDir: join(directory, 'net.d') }),
+    remove: () => findCniFiles({ binDir, confDir: join(directory, 'net.d') }).then(removeFiles),
   }
 }
 
@@ -60,6 +60,17 @@ test("a node's own plugins stay, also a dangling link and one that came later", 
   assert.equal(readFileSync(at('loopback'), 'utf8'), 'own')
   assert.equal(readFileSync(at('bridge'), 'utf8'), 'later')
   assert.equal(readlinkSync(at('portmap')), '/nowhere/cni')
+})
+
+test("the operator's file in the folder of the added plugins stays", async (t) => {
+  const { at, add, remove } = node(t)
+  await add()
+  writeFileSync(at('starling-plugins/notes'), 'mine')
+  await remove()
+  assert.deepEqual(readdirSync(at(), { recursive: true }), [
+    'starling-plugins',
+    'starling-plugins/notes',
+  ])
 })
 
 test('an added plugin starts with the loader and libraries beside it', async (t) => {

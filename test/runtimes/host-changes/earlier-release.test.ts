@@ -56,12 +56,13 @@ test('the journal takes over from a release without one', (t) =>
     })
 
     await t.test("starling's zone stays while a policy of the operator names it", async () => {
+      const list = `printf 'firewall-cmd\\t--permanent\\t--delete-zone=starling' > /etc/starling/starling.firewall-undo`
       // Only a host without Docker gets this zone.
       await host.sh(`firewall-offline-cmd --new-zone=starling; firewall-offline-cmd --new-policy=mine
-        firewall-offline-cmd --policy=mine --add-ingress-zone=starling
-        printf 'firewall-cmd\\t--permanent\\t--delete-zone=starling' > /etc/starling/starling.firewall-undo`)
-      await assert.rejects(host.sh('starling down'), /a policy names it/)
-      await host.sh('firewall-offline-cmd --delete-policy=mine; starling down')
+        firewall-offline-cmd --policy=mine --add-ingress-zone=starling; ${list}`)
+      assert.match(await host.sh('starling down'), /kept the zone starling/)
+      assert.match(await host.sh('firewall-offline-cmd --get-zones'), /starling/)
+      await host.sh(`firewall-offline-cmd --delete-policy=mine; ${list}; starling down`)
       assert.doesNotMatch(await host.sh('firewall-offline-cmd --get-zones'), /starling/)
     })
   }))

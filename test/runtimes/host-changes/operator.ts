@@ -1,11 +1,15 @@
 /** Plays the operator of one host, with the package or the image, and knows which settings the host should have. */
 
 import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import type { Random } from '../../../simulations/sim/random.ts'
 import type { DockerHost } from '../docker-host.ts'
 import { down, starling, up } from '../image-host.ts'
 import { eventually } from '../machine.ts'
+import { drawCut, editByHand, runIntoFault, undoEditByHand } from './faults.ts'
 import { differencesBetween, listOpenPorts, takeInventory } from './inventory.ts'
+import { assertLookAlikesSurvive, plantCopies, plantNamesakes } from './look-alikes.ts'
 
 export const pools = ['10.48.0.0/12', 'fd00:10::/48'] as const
 
@@ -88,6 +92,7 @@ export class Operator {
     const plugins = await this.#host.sh('docker plugin ls -q')
     const printed = await this.run(line)
     this.#hasSettings = true
+    if (!this.hasOldVersion) await plantCopies(this.#host)
     if (!this.hasOldVersion && plugins !== (await this.#host.sh('docker plugin ls -q')))
       assert.match(printed, /^Docker +\w+ plugin/m)
     // Closing a wide rule can reveal the need for a narrower one.
@@ -96,23 +101,39 @@ export class Operator {
     await this.#judgePorts()
   }
 
-  /** Kills the command a moment after one of its first lines. */
+  /** Runs the command into a kill, a power cut, a full disk or a journal that was edited by hand. */
   async interrupt(line: string): Promise<void> {
     const { random, log } = this.#installation
-    const lines = random.pick([1, 1, 2, 3, 4, 5, 6, 7, 8])
-    const pause = random.pick([0, 0.1, 0.3, 0.6])
-    log.push(`${line}  # killed ${pause} s after line ${lines}`)
-    const output = await this.#host.sh(`: > output; ${line} &>> output &
-      while kill -0 $! 2> /dev/null && (( $(wc -l < output) < ${lines} )); do sleep .02; done
-      sleep ${pause}; pkill -KILL -f '^\\S*node .*starling(\\.js)? (up|set|down)' || true
-      wait $! || true
-      while pgrep -f '^\\S*python3 .*(ufw|firewall-cmd)' > /dev/null; do sleep .1; done
-      cat output`)
-    log.push(output.replace(/^/gm, '    '))
+    if (random.chance(1 / 5)) {
+      await this.#host.sh(editByHand(this.#journalPath))
+      await this.run(`${line} 2>&1 || true  # with an edited journal`)
+      await this.#host.sh(undoEditByHand(this.#journalPath))
+    } else {
+      log.push(line)
+      log.push((await runIntoFault(this.#host, line, random)).replace(/^/gm, '    '))
+    }
+    await assertLookAlikesSurvive(this.#host)
+  }
+
+  /** Runs a removal with a journal that is cut short. The operator then gets the whole one back. */
+  async runWithCutJournal(line: string, suffix = ''): Promise<void> {
+    const path = this.#journalPath + suffix
+    if (!existsSync(this.#host.outerPathOf(path))) return
+    const whole = await readFile(this.#host.outerPathOf(path), 'utf8')
+    const cut = drawCut(whole, this.#installation.random)
+    await this.#host.write(path, cut)
+    await this.run(`${line} 2>&1 || true  # ${path} is cut after byte ${cut.length}`)
+    await this.#host.write(path, whole)
+  }
+
+  get #journalPath(): string {
+    return `${this.#isImage ? '/var/lib/docker/volumes/starling-settings/_data' : '/etc/starling'}/journal`
   }
 
   async upgrade(): Promise<void> {
     await this.run(this.#isImage ? 'docker tag starling:new starling' : 'apt install -y ./new.deb')
+    // The previous release deletes some of them.
+    await plantNamesakes(this.#host)
     this.hasOldVersion = false
     if (this.#isImage) await this.change(this.upLine)
     else await this.waitForAgent()
@@ -131,6 +152,7 @@ export class Operator {
     this.#installation.log.push(line)
     const printed = await this.#host.sh(line)
     this.#installation.log.push(printed.replace(/^/gm, '    '))
+    if (!this.hasOldVersion) await assertLookAlikesSurvive(this.#host)
     return printed
   }
 

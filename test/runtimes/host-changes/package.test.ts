@@ -103,7 +103,14 @@ test('the package takes back what it has changed', (t) =>
       assert.match(printed, /starling: the agent's own firewall rules stay/)
       assert.match(printed, /starling: ignored the settings: .*port/)
       assert.match(printed, /starling: kept \/etc\/starling\/notes/)
+      assert.match(
+        printed,
+        /starling: kept \/etc\/starling\/starling.yaml, which you have written or changed/,
+      )
       assert.deepEqual(await openPorts(), [])
-      assert.equal(await host.sh('ls /etc/starling; ip route show proto 83'), 'notes')
+      assert.equal(
+        await host.sh('ls /etc/starling; ip route show proto 83'),
+        'notes\nstarling.yaml',
+      )
     })
   }))

@@ -1,33 +1,29 @@
 /**
- * Takes a host through drawn commands, upgrades, reboots and interruptions, and compares it with the host from before.
+ * Takes a host through drawn commands, upgrades, reboots and faults, and compares it with the host from before.
  * `SEED=100 CASES=30` draws others. Consecutive seeds take turns with the package and the image, ufw and firewalld.
  */
 
 import assert from 'node:assert/strict'
-import { rename } from 'node:fs/promises'
-import { join } from 'node:path'
 import { test } from 'node:test'
-import {
-  checkOutEarlierVersion,
-  latestReleaseCommit,
-} from '../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import type { Lab } from '../../../simulations/lab/lab.ts'
 import { Random } from '../../../simulations/sim/random.ts'
 import { until, withLab } from '../../e2e/lab.ts'
-import { projectRoot } from '../../project-root.ts'
 import { randomSeed } from '../../seed.ts'
-import { DockerHost, makePackages } from '../docker-host.ts'
+import { DockerHost } from '../docker-host.ts'
 import { firewallCommandsIn } from '../firewall-commands.ts'
 import { bootWithImages, up } from '../image-host.ts'
 import { saveImages } from '../images.ts'
+import { mountOwnDisk } from './faults.ts'
 import {
   differencesBetween,
   dropWhatTheManualAllows,
   listOpenPorts,
   takeInventory,
 } from './inventory.ts'
+import { plantNamesakes, removeCopies } from './look-alikes.ts'
 import { type Installation, Operator, operatorsPort, pools } from './operator.ts'
+import { buildPackages, findSources } from './packages.ts'
 
 const cases = Number(process.env.CASES ?? 2)
 const stepCount = 6
@@ -42,12 +38,9 @@ const sites = [
 
 /** Builds the files of this version and of the latest release. */
 async function buildFiles(lab: Lab): Promise<Record<Installation['kind'], string[]>> {
-  const [own = '', released] = await makePackages(lab, latestReleaseCommit)
-  const sources = await checkOutEarlierVersion(latestReleaseCommit)
-  assert.ok(released && sources, 'this clone lacks the latest release: run git fetch --unshallow')
-  const packages = ['new.deb', 'old.deb'].map((name) => join(lab.directory, name))
-  await Promise.all([own, released].map((file, at) => rename(file, packages[at] ?? '')))
-  const images = await saveImages(lab, { 'starling:new': projectRoot, 'starling:old': sources })
+  const packages = await buildPackages(lab)
+  const sources = await findSources()
+  const images = await saveImages(lab, { 'starling:new': sources.new, 'starling:old': sources.old })
   return { package: packages, image: [images] }
 }
 
@@ -99,9 +92,27 @@ async function takeDrawnStep(operator: Operator, random: Random, isLast: boolean
   }
 }
 
+/** dpkg forgets a package whose purge has run, so the operator repeats that with the script itself. */
+async function purge(operator: Operator, random: Random): Promise<void> {
+  const again =
+    'dpkg --configure -a; dpkg --purge starling; dpkg --control new.deb; DEBIAN/postrm purge'
+  if (random.chance(1 / 2)) {
+    if (random.chance(1 / 2)) await operator.interrupt('dpkg --remove starling')
+    await operator.run('dpkg --configure -a; apt remove -y starling')
+    if (random.chance(2 / 3)) {
+      await operator.run('cp /etc/starling/journal whole || touch whole')
+      await operator.runWithCutJournal('apt purge -y starling', '.removed')
+      return void (await operator.run(`cp whole /etc/starling/journal; ${again}`))
+    }
+  }
+  if (random.chance(1 / 2)) await operator.interrupt('dpkg --purge starling')
+  await operator.run('dpkg --configure -a; dpkg --purge starling')
+}
+
 async function runSequence(host: DockerHost, installation: Installation): Promise<void> {
-  const { kind, random } = installation
+  const { kind, random, log } = installation
   await prepareFirewall(host, installation)
+  await plantNamesakes(host)
   const before = await takeInventory(host)
   const operator = new Operator(host, installation)
   operator.hasOldVersion = random.chance(1 / 2)
@@ -120,18 +131,24 @@ async function runSequence(host: DockerHost, installation: Installation): Promis
     if (operator.hasOldVersion) await operator.upgrade()
   }
 
+  // After a power cut, Docker keeps the empty, nameless volume of a `docker run --rm`.
+  const isLeftByDocker = (line: string) =>
+    /^\+ Docker [0-9a-f]{64}$/.test(line) && log.some((each) => each.includes('# power cut'))
   const assertAsBefore = async (isExpected = (_line: string) => false) => {
     let left: string[] = []
     const isAsBefore = async () => {
       const differences = differencesBetween(before, await takeInventory(host))
-      left = dropWhatTheManualAllows(differences).filter((line) => !isExpected(line))
+      left = dropWhatTheManualAllows(differences).filter(
+        (line) => !isExpected(line) && !isLeftByDocker(line),
+      )
       return left.length === 0
     }
     // Docker takes a moment to restore its rules after firewalld has reloaded.
     await until('the host is as before', isAsBefore, 20_000).catch(() => assert.deepEqual(left, []))
   }
-  if (kind === 'package' && random.chance(1 / 3)) {
-    await operator.run('apt purge -y starling')
+  if (kind === 'package' && random.chance(1 / 2)) {
+    await purge(operator, random)
+    await removeCopies(host)
     for (const open of await listOpenPorts(host)) assert.deepEqual(open, [operatorsPort])
     // The purge says that the agent's rules stay until then.
     await assertAsBefore((line) => line.slice(2).startsWith('rule '))
@@ -139,8 +156,12 @@ async function runSequence(host: DockerHost, installation: Installation): Promis
     return assertAsBefore()
   }
   const down = `${operator.downLine} --delete-settings`
-  if (random.chance(1 / 3)) await operator.interrupt(down)
+  if (random.chance(1 / 3)) await operator.runWithCutJournal(down)
+  if (random.chance(1 / 2)) await operator.interrupt(down)
   await operator.run(down)
+  await removeCopies(host)
+  // The copies have kept the volumes.
+  if (kind === 'image') await operator.run(down)
   const packaged = kind === 'package' ? (await host.sh('dpkg -L starling')).split('\n') : []
   // With its network, Docker also takes the bridge out of the zone to which the image's operator has bound it.
   const isBinding = (line: string) =>
@@ -165,10 +186,12 @@ test('after any sequence of commands, a host is as it was before', (t) =>
       const { kind, firewall } = sites[seed % sites.length] ?? sites[0]
       await t.test(`SEED=${seed}: the ${kind}, behind ${firewall}`, async () => {
         const peer = await startPeer(lab)
+        const labHost = await lab.addHost()
+        await using _disk = await mountOwnDisk(labHost)
         const host =
           kind === 'image'
-            ? await bootWithImages(await lab.addHost(), files.image, firewall)
-            : await DockerHost.createOn(await lab.addHost(), files.package, firewall)
+            ? await bootWithImages(labHost, files.image, firewall)
+            : await DockerHost.createOn(labHost, files.package, firewall)
         const log: string[] = []
         const joinFlags = `--seed ${peer.address}:7871 --cluster-key ${clusterKey} --dns-resolver none`
         try {

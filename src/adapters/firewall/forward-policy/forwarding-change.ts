@@ -64,8 +64,14 @@ const forwardingPaths = {
 export const isForwardingOff = (family: Family): boolean =>
   readFileOrEmpty(forwardingPaths[family]) === '0'
 
-export const switchForwardingOff = (family: Family): void =>
+const redirectsPath = hostPath('/proc/sys/net/ipv4/conf/all/accept_redirects')
+
+export function switchForwardingOff(family: Family): void {
+  // With IPv4 forwarding off, the kernel sets this to 1, even if the operator had set it to 0.
+  const acceptsRedirects = readFileOrEmpty(redirectsPath)
   writeFileSync(forwardingPaths[family], '0')
+  if (family === 4) writeFileSync(redirectsPath, acceptsRedirects)
+}
 
 /** Every version sets `accept_ra` to 2 when it switches IPv6 forwarding on. */
 const hasAgentEnabledIpv6Forwarding = (): boolean =>
@@ -76,7 +82,7 @@ export const findUnrecordedChanges = ({ pools, policy }: DesiredForwardRules): F
   families.filter(
     (family) =>
       readSavedForwardingChange(family) === 'none' &&
-      (policy?.switchedOn.includes(family) ||
+      ((policy?.switchedOn.includes(family) && !isForwardingOff(family)) ||
         isForwardingSetByOurSysctlFile(family) ||
         (policy?.hasTraffic &&
           isForwardingOff(family) &&

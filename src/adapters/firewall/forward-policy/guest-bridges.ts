@@ -38,11 +38,11 @@ export const listBridges = async (): Promise<string[]> =>
 export const isOlderThanDocker = (bridge: string): boolean =>
   ifindexOf(bridge) < ifindexOf('docker0')
 
-const ifindexOf = (link: string): number =>
+export const ifindexOf = (link: string): number =>
   Number(readFileOrEmpty(`/sys/class/net/${link}/ifindex`) || Number.POSITIVE_INFINITY)
 
 /** Returns the rules that masquerade or translate the source of IPv4 packets. Rules that cannot be read are left out. */
-async function readSourceNatRules(iptables: string): Promise<string[]> {
+export async function readSourceNatRules(iptables: string): Promise<string[]> {
   const read = (...words: [string, ...string[]]) => runListing(words).catch(() => '{}')
   const rules = (await read(`${iptables}-save`, '-t', 'nat')).split('\n')
   for (const chains of (await read('nft', 'list', 'chains')).split(/^table /m)) {
@@ -56,7 +56,7 @@ async function readSourceNatRules(iptables: string): Promise<string[]> {
 }
 
 /** Returns the IPv4 networks that are routed to a link, also while it has no carrier. */
-function networksOf(link: string): string[] {
+export function networksOf(link: string): string[] {
   const parse = (hex: string) => Buffer.from(hex, 'hex').readUInt32LE()
   return readFileOrEmpty('/proc/net/route')
     .split('\n')

@@ -5,9 +5,14 @@ import { families } from '../../../core/kernel/tables/table.ts'
 import type { BaseChain, FirewallFlow } from '../evaluate-chains.ts'
 import type { CommandLine } from '../nft.ts'
 import { firewalldTableName } from '../nft-chains.ts'
-import { runProgram } from '../program.ts'
 import type { ChainRefusal } from '../refusals.ts'
-import { type FirewallFrontend, type FirewallStep, type FrontendSite, poolOf } from './frontend.ts'
+import {
+  type FirewalldRule,
+  type FirewallFrontend,
+  type FirewallStep,
+  type FrontendSite,
+  poolOf,
+} from './frontend.ts'
 
 /** The policy that accepts the packets which starling's table vouches for. Without that table it accepts nothing. */
 export const clusterPolicyName = 'starling-cluster'
@@ -16,10 +21,10 @@ export const chainOfPolicy = (name: string): string => `filter_FWD_policy_${name
 
 export const firewalldReload: CommandLine = ['firewall-cmd', '--reload']
 
-/** The options of one `firewall-cmd --permanent`, and those of the commands that undo it. */
+/** The options of one `firewall-cmd --permanent`, and what it adds that must go again. */
 interface Change {
   readonly options: readonly string[]
-  readonly undo?: readonly (readonly string[])[]
+  readonly adds?: readonly Pick<FirewalldRule, 'type' | 'name' | 'item'>[]
 }
 
 export const firewalld: FirewallFrontend = {
@@ -29,38 +34,22 @@ export const firewalld: FirewallFrontend = {
     const changes = refusals.flatMap((refusal) => changesFor(refusal, site))
     // A reload discards all runtime changes, so it is used only for new zones and policies, which need it.
     const needsReload = changes.some(({ options }) => options[0]?.startsWith('--new-'))
-    const step = (scope: readonly string[], { options, undo }: Change): FirewallStep => ({
+    const step = (
+      scope: 'permanent' | 'runtime',
+      { options, adds = [] }: Change,
+    ): FirewallStep => ({
       type: 'command',
-      words: ['firewall-cmd', ...scope, ...options],
-      ...(undo && { undo: undo.map((each) => ['firewall-cmd', ...scope, ...each]) }),
+      words: ['firewall-cmd', ...(scope === 'permanent' ? ['--permanent'] : []), ...options],
+      adds: adds.map((each) => ({ kind: 'firewalld', scope, ...each })),
     })
     return [
-      ...changes.map((change) => step(['--permanent'], change)),
+      ...changes.map((change) => step('permanent', change)),
       ...(needsReload
-        ? [{ type: 'command', words: firewalldReload, undo: [firewalldReload] } as const]
-        : changes.map((change) => step([], change))),
+        ? [{ type: 'command', words: firewalldReload } as const]
+        : changes.map((change) => step('runtime', change))),
       ...(refusals.some(({ need }) => need.kind === 'dnat') ? [stepToAllowDnat] : []),
     ]
   },
-}
-
-/**
- * True if firewalld's running zones or policies have settings that a reload would discard, such as podman's. Interfaces
- * do not count, because their programs bind them again. Nor do starling's own zones and policies.
- */
-export async function hasUnsavedFirewalldChanges(): Promise<boolean> {
-  const wordsOf = async (...scope: string[]) => {
-    const listings = ['zones', 'policies'].map((kind) =>
-      runProgram(['firewall-cmd', ...scope, `--list-all-${kind}`]),
-    )
-    const text = (await Promise.all(listings)).join('\n')
-    const ofOthers = text.replace(/^starling\b.*(\n[ \t].*)*/gm, '')
-    return ofOthers.replace(/ \(.*\)$|^ *interfaces:.*/gm, '').match(/\S+/g) ?? []
-  }
-  const [running, saved] = await Promise.all([wordsOf(), wordsOf('--permanent')])
-  const countIn = (words: readonly string[], word: string) =>
-    words.filter((each) => each === word).length
-  return running.some((word) => countIn(running, word) > countIn(saved, word))
 }
 
 /** firewalld has no narrower way: it rejects such connections before it consults any zone or policy. */
@@ -134,12 +123,12 @@ function changesToBind({ tableChains }: BaseChain, zone: string, bridge: string)
   const creation: Change[] =
     zone === 'docker'
       ? [{ options: ['--new-zone=docker'] }, { options: ['--zone=docker', '--set-target=ACCEPT'] }]
-      : [{ options: [`--new-zone=${zone}`], undo: [[`--delete-zone=${zone}`]] }]
+      : [{ options: [`--new-zone=${zone}`], adds: [{ type: 'zone', name: zone, item: 'itself' }] }]
   return [
     ...(tableChains.has(`filter_FWD_${zone}`) ? [] : creation),
     {
       options: [`--zone=${zone}`, `--change-interface=${bridge}`],
-      undo: [[`--zone=${zone}`, `--remove-interface=${bridge}`]],
+      adds: [{ type: 'zone', name: zone, item: `interface=${bridge}` }],
     },
   ]
 }
@@ -148,7 +137,7 @@ function addPort(zone: string | undefined, port: string): Change {
   const inZone = zone ? [`--zone=${zone}`] : []
   return {
     options: [...inZone, `--add-port=${port}`],
-    undo: [[...inZone, `--remove-port=${port}`]],
+    adds: [{ type: 'zone', name: zone ?? '-', item: `port=${port}` }],
   }
 }
 
@@ -165,7 +154,7 @@ function addPolicy(
   const policy = `--policy=${name}`
   const rules = matches.map((match) => `rule ${match} accept`)
   return [
-    { options: [`--new-policy=${name}`], undo: [[`--delete-policy=${name}`]] },
+    { options: [`--new-policy=${name}`], adds: [{ type: 'policy', name, item: 'itself' }] },
     // firewall-cmd takes only one kind of change at a time.
     ...[
       ...(order ? [[`--set-priority=${policyPriorities[order]}`]] : []),
@@ -174,7 +163,7 @@ function addPolicy(
     ].map((options) => ({ options: [policy, ...options] })),
     {
       options: [policy, ...rules.map((rule) => `--add-rich-rule=${rule}`)],
-      undo: rules.map((rule) => [policy, `--remove-rich-rule=${rule}`]),
+      adds: rules.map((rule) => ({ type: 'policy', name, item: `rich-rule=${rule}` })),
     },
   ]
 }

@@ -17,12 +17,32 @@ export interface FrontendSite extends FirewallSite {
   readonly hasDocker: boolean
 }
 
+/** A rule as ufw takes it, such as `allow 7871/tcp`. */
+interface UfwRule {
+  readonly kind: 'ufw'
+  readonly rule: string
+}
+
+export interface FirewalldRule {
+  readonly kind: 'firewalld'
+  /** `permanent` or `runtime`. */
+  readonly scope: string
+  /** `zone` or `policy`. */
+  readonly type: string
+  /** `-` for the default zone. */
+  readonly name: string
+  /** Such as `port=7871/tcp`, or `itself` for the zone or the policy. */
+  readonly item: string
+}
+
+export type FrontendRule = UfwRule | FirewalldRule
+
 export type FirewallStep =
-  /** A command that `--open-firewall` runs, and those that undo it. */
+  /** A command that `--open-firewall` runs, and the rules that it adds. */
   | {
       readonly type: 'command'
       readonly words: CommandLine
-      readonly undo?: readonly CommandLine[]
+      readonly adds?: readonly FrontendRule[]
     }
   /** A shell line that only the operator runs. */
   | { readonly type: 'manual'; readonly line: string; readonly remark?: string }

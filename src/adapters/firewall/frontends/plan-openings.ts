@@ -6,10 +6,9 @@ import type { FirewallNeed, FirewallSite } from '../../../core/kernel/firewall-n
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import type { BaseChain, NetfilterHook } from '../evaluate-chains.ts'
 import { isDockerPossiblyRunning } from '../forward-policy/host-settings.ts'
-import type { CommandLine } from '../nft.ts'
 import { type ChainRefusal, flowsOf } from '../refusals.ts'
 import { firewalld } from './firewalld.ts'
-import type { FirewallFrontend, FirewallStep } from './frontend.ts'
+import type { FirewallFrontend, FirewallStep, FrontendRule } from './frontend.ts'
 import { iptables } from './iptables.ts'
 import { nftables } from './nftables.ts'
 import { ufw } from './ufw.ts'
@@ -40,14 +39,11 @@ export function planOpenings(
   })
 }
 
-/**
- * Returns the commands that would undo the openings for these needs, whatever the firewall's present rules. An opening
- * whose command is not among them serves no need.
- */
-export function listPossibleUndos(
+/** Returns the rules that these needs could call for, whatever the firewall has now. Any other rule serves no need. */
+export function listPossibleRules(
   needs: readonly FirewallNeed[],
   settled: Omit<FirewallSite, 'uplink'>,
-): CommandLine[] {
+): FrontendRule[] {
   // No command names the uplink, but without one there would be no flows to its ports.
   const site = { ...settled, uplink: { name: 'uplink', address: address(4, 0n) } }
   const refusals = needs.flatMap((need) =>
@@ -62,7 +58,7 @@ export function listPossibleUndos(
     .flatMap((frontend) =>
       [true, false].flatMap((hasDocker) => frontend.stepsToOpen(refusals, { ...site, hasDocker })),
     )
-    .flatMap((step) => (step.type === 'command' ? (step.undo ?? []) : []))
+    .flatMap((step) => (step.type === 'command' ? (step.adds ?? []) : []))
 }
 
 const closedChainAt = (hook: NetfilterHook): BaseChain => ({

@@ -30,16 +30,11 @@ export const ufw: FirewallFrontend = {
           .filter(({ isEstablished }) => !isEstablished)
           .map((opening) => formatRule(opening, refusal)),
       )
-      .map((rule) => {
-        const words = rule.split(' ')
-        const route = words[0] === 'route' ? words.splice(0, 1) : []
-        return {
-          type: 'command',
-          words: ['ufw', ...route, ...words, ...ufwComment],
-          // With the comment, ufw spares the same rule if it is the operator's.
-          undo: [['ufw', ...route, 'delete', ...words, ...ufwComment]],
-        }
-      }),
+      .map((rule) => ({
+        type: 'command',
+        words: ['ufw', ...rule.split(' '), ...ufwComment],
+        adds: [{ kind: 'ufw', rule }],
+      })),
 }
 
 /** True if ufw is enabled and denies routed packets. ufw then sets the policy of FORWARD itself. */

@@ -18,8 +18,9 @@ import {
   installCniPluginAndNetworks,
   installPlugin,
   networkFilesTakingPrecedence,
-  uninstallCniPluginAndNetworks,
 } from '../installation.ts'
+import type { InstalledFiles } from '../installed-file.ts'
+import { describeKeptFiles, findCniFiles, removeFiles } from '../removal.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 import { cniNameRulesText, isCniName } from '../wire/network-config.ts'
 
@@ -67,12 +68,15 @@ export async function install(options: InstallOptions): Promise<number> {
 
 /** Removes starling's CNI plugin and network files, and leaves other network files alone. Needs no running agent. */
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
-  printRemovedFiles(options, await uninstallCniPluginAndNetworks(options))
+  removeAndPrint(options, await findCniFiles(options))
 
-export function printRemovedFiles(
+export async function removeAndPrint(
   options: Pick<CommonOptions, 'json'>,
-  removed: readonly string[],
-): number {
+  found: InstalledFiles,
+): Promise<number> {
+  await removeFiles(found)
+  if (found.kept.length > 0) console.error(`starling: ${toPrintable(describeKeptFiles(found))}`)
+  const removed = found.files
   const json = {
     /** Files that were removed. */
     removed,

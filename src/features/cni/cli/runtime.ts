@@ -1,7 +1,7 @@
 /** Detects CNI runtimes for `starling up`, and removes starling's plugin and networks for `starling down`. */
 
 import { readFile } from 'node:fs/promises'
-import { removalOfFiles, removalOfNewDirectories } from '../../../cli/changes/change.ts'
+import { type Entry, entriesForNewDirectories, fileEntry } from '../../../cli/changes/entry.ts'
 import {
   type ContainerRuntime,
   type InstalledAgent,
@@ -9,15 +9,17 @@ import {
   type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
+import type { StepReporter } from '../../../cli/step-reporter.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
+import { readUneditedNetworkName } from '../authorship.ts'
 import type { CniSettings } from '../feature.ts'
 import {
   defaultConfDir,
   inspectCniInstallation,
-  installedFiles,
-  readGeneratedNetworkName,
   socketsOfInstalledPlugins,
 } from '../installation.ts'
+import type { InstalledFiles } from '../installed-file.ts'
+import { describeKeptFiles, findCniFiles } from '../removal.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 
 export const runtime: ContainerRuntime<CniSettings> = {
@@ -45,11 +47,12 @@ async function planSetup({
   if (found.starlingFiles.length === 0)
     return {
       command: ['cni', 'install'],
-      undo: { area: 'plugins', entries: removalOfNewDirectories('CNI', defaultConfDir) },
+      entries: entriesForNewDirectories(defaultConfDir),
     }
-  // Our CNI network file exists, so do not run `cni install` again. It would overwrite the operator's edits to the
-  // file.
-  const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
+  // `down` keeps a network of the operator, but removes the plugin that it needs.
+  if (found.plugin === 'absent' && found.directory)
+    return { command: ['cni', 'install', '--plugin-only', '--bin-dir', found.directory] }
+  const advice = found.plugin !== 'other' ? '' : '; to update its plugin, run starling cni install'
   return { skipped: `${found.starlingFiles[0]} exists${advice}` }
 }
 
@@ -75,14 +78,12 @@ async function planUpdate(
   const [network] = found.starlingFiles
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
-    const names = await Promise.all(
-      found.starlingFiles.map((path) => readGeneratedNetworkName(path, config.bridge)),
-    )
+    const names = found.starlingFiles.map(readUneditedNetworkName)
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }
     if (found.plugin !== 'other')
       return {
-        skipped: `${network} was edited, and names no resolver; starling cni install writes it again`,
+        skipped: `${network} was edited, and names no resolver; remove it, and run starling cni install`,
       }
   }
   return (
@@ -96,18 +97,30 @@ async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<Runtim
   const { cniConfDir: confDir = defaultConfDir, cniBinDir: binDir } = agent.config
   return {
     async findPlugins(steps) {
-      const files = await installedFiles({ confDir, binDir })
-      if (files.length === 0) return []
-      if (ownsInstalledCniFiles(agent, await socketsOfInstalledPlugins(binDir)))
-        return [removalOfFiles('CNI', files)]
-      steps.print('CNI', `kept ${files.join(' and ')}${uninstallAdvice('cni')}`)
-      return []
+      const isOwn = ownsInstalledCniFiles(agent, await socketsOfInstalledPlugins(binDir))
+      return entriesForInstalledFiles('CNI', await findCniFiles({ confDir, binDir }), {
+        isOwn,
+        steps,
+      })
     },
   }
 }
 
-export const uninstallAdvice = (command: string): string =>
-  `; if no other agent uses that, run starling ${command} uninstall`
+/** Names what stays. `isOwn` is false if the files serve another agent. */
+export async function entriesForInstalledFiles(
+  subject: 'CNI' | 'podman',
+  found: InstalledFiles,
+  { isOwn, steps }: { readonly isOwn: boolean; readonly steps: StepReporter },
+): Promise<Entry[]> {
+  const { files, directories, kept } = found
+  const advice = `if no other agent uses that, run starling ${subject.toLowerCase()} uninstall`
+  if (!isOwn && files.length > 0) steps.print(subject, `kept ${files.join(' and ')}; ${advice}`)
+  if (!isOwn) return []
+  if (kept.length > 0) steps.print(subject, describeKeptFiles(found))
+  const entries: Entry[] = []
+  for (const path of files) entries.push({ ...fileEntry(path, await readFile(path)), subject })
+  return [...entries, ...directories.map((path): Entry => ({ kind: 'directory', path, subject }))]
+}
 
 /**
  * True if the installed CNI files belong to this agent, rather than to another agent on the host. The files belong to

@@ -1,5 +1,6 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
+import { readFileOrEmpty } from '../../../adapters/firewall/config-files.ts'
 import {
   type ActualAndWantedProperty,
   assertNetworkHasWantedSettings,
@@ -8,13 +9,14 @@ import {
   withContainerNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
+import { hostPath } from '../../../ports/host-path.ts'
 import {
   createDockerClient,
   type DockerClient,
   DockerEngineError,
   type DockerNetwork,
 } from '../docker-client.ts'
-import { rootlessDockerMessage } from '../dockerd.ts'
+import { daemonJsonPath, rootlessDockerMessage } from '../dockerd.ts'
 
 export const ipamDriverName = 'starling'
 
@@ -171,6 +173,20 @@ export function desiredDockerNetwork(
     ]),
   }
 }
+
+/** True if the network has just what this command gives it, so that removing it loses nothing. */
+export const isAsStarlingCreatesIt = ({ options, hasLabels }: DockerNetwork): boolean =>
+  !hasLabels &&
+  options.get(bridgeOptionKey('enable_ip_masquerade')) === 'false' &&
+  options.keys().every((key) => ownOptionPattern.test(key) || isDefaultOption(key))
+
+/** dockerd adds the `default-network-opts` of its settings to each network. */
+const isDefaultOption = (key: string): boolean =>
+  readFileOrEmpty(hostPath(daemonJsonPath)).includes(`"${key}"`)
+
+/** Docker adds `enable_ipv4` and `enable_ipv6` by itself. */
+const ownOptionPattern =
+  /^com\.docker\.network\.(bridge\.(name|enable_ip_masquerade|gateway_mode_ipv[46])|driver\.mtu|enable_ipv[46])$/
 
 /** From version 28, Docker supports networks without IPv4. */
 const supportsIpv6OnlyNetworks = (version: string): boolean => majorVersionOf(version) >= 28

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
-import { removalOfFiles, shellLine, type Undo } from '../../../cli/changes/change.ts'
+import type { Change, Entry } from '../../../cli/changes/entry.ts'
 import {
   type ContainerRuntime,
   defaultNetworkName,
@@ -15,7 +15,12 @@ import {
 import { formatShortList } from '../../../core/text/format-list.ts'
 import type { ProblemInfo, StatusResponse } from '../../../wire/proto/starling.ts'
 import { dnsServersFromStatus } from '../../offers.ts'
-import { createDockerClient, type DockerClient, DockerEngineError } from '../docker-client.ts'
+import {
+  createDockerClient,
+  type DockerClient,
+  DockerEngineError,
+  type DockerNetwork,
+} from '../docker-client.ts'
 import {
   daemonJsonPath,
   findDaemonWideDnsSettings,
@@ -24,7 +29,7 @@ import {
   rootlessDockerMessage,
 } from '../dockerd.ts'
 import type { DockerSettings } from '../feature.ts'
-import { ipamDriverName } from './network-command.ts'
+import { ipamDriverName, isAsStarlingCreatesIt } from './network-command.ts'
 
 export const runtime: ContainerRuntime<DockerSettings> = {
   name: 'Docker',
@@ -32,6 +37,7 @@ export const runtime: ContainerRuntime<DockerSettings> = {
   manualInstructions,
   annotateProblem,
   findLeftovers,
+  planNetworkRemoval,
 }
 
 type Config = InstalledAgent<DockerSettings>['config']
@@ -59,10 +65,11 @@ async function planSetup(config: Config): Promise<RuntimeSetupPlan | false> {
     const isUsual = process.env.DOCKER_HOST || host === 'unix:///run/docker.sock'
     return {
       command: ['docker', 'network', name, ...(isUsual ? [] : ['--docker-host', host])],
-      undo: {
-        area: 'networks',
-        entries: [removalOfNetwork({ host, name, driver: ipamDriverName })],
-      },
+      area: 'networks',
+      entries:
+        !own || isAsStarlingCreatesIt(own)
+          ? [entryFor(host, { name, ipamDriver: ipamDriverName })]
+          : [],
     }
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError)) throw thrown
@@ -106,59 +113,62 @@ async function findLeftovers({
   const host = dockerHostOf(config)
   const engine = createDockerClient(host)
   const networks =
-    isMainAgent || config.dockerPlugin ? await listStarlingNetworks(engine, config) : []
-  const attached = await Promise.all(networks.map(engine.attachedContainers))
-  const nameFile = networkNameFilePath(config.stateDir)
-  const removeNameFile = () => rm(nameFile, { force: true })
-  const stoppedIds = await Promise.all(networks.map(engine.stoppedContainerIds))
+    isMainAgent || config.dockerPlugin
+      ? (await listNetworks(engine, config)).filter((each) => each.ipamDriver === driverOf(config))
+      : []
+  const names = networks.map(({ name }) => name)
+  const attached = await Promise.all(names.map(engine.attachedContainers))
+  const others = networks.flatMap((each) => (isAsStarlingCreatesIt(each) ? [] : each.name))
+  const stoppedIds = await Promise.all(names.map(engine.stoppedContainerIds))
   const stopped = await Promise.all(stoppedIds.flat().map(engine.inspectContainer))
   const keys = await findDaemonWideDnsSettings(status?.claims.map(({ gateway }) => gateway) ?? [])
   return {
     attachedContainers: attached.flat().map(({ name }) => name),
     obstacle:
-      keys !== undefined &&
-      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
-    // The agent is the network's IPAM driver, and without it Docker would wait 15 s for each address.
-    networks: networks.map((name): Undo => {
-      const removal = removalOfNetwork({ host, name, driver: driverOf(config) })
-      // A purge thus names the network if it cannot ask Docker.
-      const check = `! ${shellLine('docker', '-H', host, 'version')} || ${removal.check}`
-      const run = () => engine.removeNetwork(name).then(removeNameFile)
-      return { ...removal, check, isFound: true, run }
-    }),
+      (keys !== undefined &&
+        `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`) ||
+      // Without its IPAM driver, Docker would wait 15 s for each address, and at each start.
+      (others.length > 0 &&
+        `a network that you have made needs starling's driver: run docker network rm ${others.join(' ')}`),
+    networks: networks.filter(isAsStarlingCreatesIt).map((each) => entryFor(host, each)),
     async findPlugins(steps) {
-      const names = formatShortList(stopped.map((each) => each.name))
-      if (names)
-        steps.print('warning', `stopped containers cannot start without that network: ${names}`)
-      // The image has no `rm`.
-      return networks.length > 0
-        ? []
-        : [{ ...removalOfFiles('Docker', [nameFile]), run: removeNameFile }]
+      const list = formatShortList(stopped.map((each) => each.name))
+      if (list)
+        steps.print('warning', `stopped containers cannot start without that network: ${list}`)
+      const nameFile = networkNameFilePath(config.stateDir)
+      if (networks.length > 0 || !existsSync(nameFile)) return []
+      return [{ subject: 'Docker', action: ['remove', nameFile], run: () => rm(nameFile) }]
     },
   }
 }
 
-function removalOfNetwork({
-  host,
-  name,
-  driver,
-}: Record<'host' | 'name' | 'driver', string>): Undo {
-  const network = (...words: string[]) => shellLine('docker', '-H', host, 'network', ...words, name)
-  return {
-    id: `Docker ${host} ${name}`,
-    subject: 'Docker',
-    action: ['remove', `network ${name}`],
-    check: `${network('inspect', '-f', '{{.IPAM.Driver}}')} | ${shellLine('grep', '-qx', driver)}`,
-    command: network('rm'),
+const entryFor = (
+  socket: string,
+  { name, ipamDriver: driver }: Pick<DockerNetwork, 'name' | 'ipamDriver'>,
+): Entry => ({ kind: 'network', runtime: 'docker', socket, name, driver })
+
+async function planNetworkRemoval(
+  { socket, name, driver }: Entry<'network'>,
+  config: Pick<Config, 'stateDir'>,
+): Promise<Change | undefined> {
+  const engine = createDockerClient(socket)
+  const found = (await listNetworks(engine, config)).find((each) => each.name === name)
+  if (found?.ipamDriver !== driver || !isAsStarlingCreatesIt(found)) return undefined
+  const run = async () => {
+    await engine.removeNetwork(name)
+    await rm(networkNameFilePath(config.stateDir), { force: true })
   }
+  return { subject: 'Docker', action: ['remove', `network ${name}`], run }
 }
 
 const driverOf = ({ dockerPlugin }: Config): string => basename(dockerPlugin ?? 'starling', '.sock')
 
-async function listStarlingNetworks(engine: DockerClient, config: Config): Promise<string[]> {
+async function listNetworks(
+  engine: DockerClient,
+  config: Pick<Config, 'stateDir'>,
+): Promise<DockerNetwork[]> {
   try {
-    const networks = await engine.networks()
-    return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driverOf(config) ? name : []))
+    return await engine.networks()
   } catch (thrown) {
     // Ignore a Docker error only if we never created a network, and so never wrote its name file. A network that we
     // left behind would make Docker recreate the bridge.

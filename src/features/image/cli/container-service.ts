@@ -1,7 +1,7 @@
 /** Runs the agent as the container `starling`. */
 
 import { randomBytes } from 'node:crypto'
-import type { Undo } from '../../../cli/changes/change.ts'
+import type { Change } from '../../../cli/changes/entry.ts'
 import type { CliFeatures } from '../../../cli/feature.ts'
 import type { Service } from '../../../cli/service.ts'
 import { CommandError } from '../../../cli/session.ts'
@@ -74,11 +74,10 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
     },
     findMissing: (config) => findMissingPlugin(dockerd, config),
     async findMade() {
-      const containers: Undo[] = []
+      const containers: Change[] = []
       for (const name of agentContainerNames)
         if (await dockerd.inspect(name))
           containers.push({
-            id: `container ${name}`,
             subject: 'service',
             action: ['remove', `the container ${name}`],
             run: () => stopAndRemove(dockerd, name),

@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { createTar } from 'nanotar'
 import { hasListener } from '../../../api/socket.ts'
-import type { Change } from '../../../cli/changes/change.ts'
+import type { Change } from '../../../cli/changes/entry.ts'
 import type { Config } from '../../../config/derived.ts'
 import { isIpv6ForwardingHeld, releaseIpv6Forwarding } from '../forwarding-hold.ts'
 import { agentDriverSocket, nativeProgramPath, relaySocket } from '../layout.ts'
@@ -48,9 +48,8 @@ export async function findMissingPlugin(
   return [{ subject: 'Docker', action: [verb, `plugin ${programName}`], run }]
 }
 
-export async function findPluginRemovals(dockerd: Dockerd): Promise<(Change & { id: string })[]> {
+export async function findPluginRemovals(dockerd: Dockerd): Promise<Change[]> {
   const removals = (await listPlugins(dockerd)).map(({ Name }) => ({
-    id: `plugin ${Name}`,
     subject: 'Docker',
     action: ['remove', `plugin ${programName}`] as const,
     run: () => dockerd.removePlugin(Name),
@@ -59,7 +58,6 @@ export async function findPluginRemovals(dockerd: Dockerd): Promise<(Change & { 
 }
 
 const releaseOfHold = {
-  id: 'forwarding hold',
   subject: 'routes',
   action: ['remove', 'the routing rule that holds IPv6 forwarding back'],
   run: releaseIpv6Forwarding,

@@ -10,8 +10,9 @@ import {
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import { printRemovedFiles } from '../../cni/cli/install.ts'
-import { findStandardPlugins, installPlugin, removePlugin } from '../../cni/installation.ts'
+import { removeAndPrint } from '../../cni/cli/install.ts'
+import { findStandardPlugins, installPlugin } from '../../cni/installation.ts'
+import { findPluginFiles } from '../../cni/removal.ts'
 import { cniSocketPathUnlessDefault } from '../../cni/socket-path.ts'
 import {
   createNetwork,
@@ -58,11 +59,11 @@ export async function install(options: PluginOptions): Promise<number> {
 
 export async function uninstall(options: PluginOptions): Promise<number> {
   // Keep the plugin while networks use it. Without it, podman could not release their containers' addresses and ports.
-  const names = (await listStarlingNetworks()).join(' ')
+  const names = (await listStarlingNetworks()).map(({ name }) => name).join(' ')
   if (names === '')
-    return printRemovedFiles(
+    return removeAndPrint(
       options,
-      await removePlugin(resolve(options.pluginDir), podmanDriverName),
+      await findPluginFiles(resolve(options.pluginDir), podmanDriverName),
     )
   const message = `podman still needs the plugin: first run podman network rm ${names}`
   return reportFailure(options, 'podman-refused', message)

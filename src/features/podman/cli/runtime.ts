@@ -1,12 +1,7 @@
 /** Detects podman for `starling up`, and removes starling's networks and plugin for `starling down`. */
 
 import { join } from 'node:path'
-import {
-  removalOfFiles,
-  removalOfNewDirectories,
-  shellLine,
-  type Undo,
-} from '../../../cli/changes/change.ts'
+import { type Change, type Entry, entriesForNewDirectories } from '../../../cli/changes/entry.ts'
 import {
   type ContainerRuntime,
   defaultNetworkName,
@@ -15,13 +10,16 @@ import {
   type RuntimeCleanupPlan,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
-import { ownsInstalledCniFiles, uninstallAdvice } from '../../cni/cli/runtime.ts'
+import { entriesForInstalledFiles, ownsInstalledCniFiles } from '../../cni/cli/runtime.ts'
+import { compareWithBundledPlugin, socketsOfInstalledPlugins } from '../../cni/installation.ts'
+import { findPluginFiles } from '../../cni/removal.ts'
 import {
-  compareWithBundledPlugin,
-  listPluginFiles,
-  socketsOfInstalledPlugins,
-} from '../../cni/installation.ts'
-import { listContainersOnNetwork, listStarlingNetworks, podmanDriverName } from '../networks.ts'
+  isAsStarlingCreatesIt,
+  listContainersOnNetwork,
+  listStarlingNetworks,
+  podmanDriverName,
+  removeNetwork,
+} from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
@@ -29,10 +27,11 @@ export const runtime: ContainerRuntime = {
   planSetup: async () =>
     isProgramInstalled('podman') && {
       command: ['podman', 'network', defaultNetworkName],
-      undo: { area: 'plugins', entries: removalOfNewDirectories('podman', podmanPluginDir) },
+      entries: entriesForNewDirectories(podmanPluginDir),
     },
   planUpdate,
   findLeftovers,
+  planNetworkRemoval,
 }
 
 async function planUpdate(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
@@ -51,23 +50,39 @@ async function findLeftovers(agent: InstalledAgent): Promise<RuntimeCleanupPlan>
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriverName),
   )
   const networks = isOwn ? await listStarlingNetworks() : []
+  const attached = await Promise.all(networks.map(({ name }) => listContainersOnNetwork(name)))
   return {
-    attachedContainers: (await Promise.all(networks.map(listContainersOnNetwork))).flat(),
+    attachedContainers: attached.flat(),
     async findPlugins(steps) {
-      const files = listPluginFiles(podmanPluginDir, podmanDriverName)
-      if (!isOwn && files.length > 0)
-        steps.print('podman', `kept ${files.join(' and ')}${uninstallAdvice('podman')}`)
-      const plugin = isOwn && files.length > 0 ? [removalOfFiles('podman', files)] : []
-      return [...networks.map(removalOfNetwork), ...plugin]
+      const entries = networks.filter(isAsStarlingCreatesIt).map(
+        ({ name, driver }): Entry => ({
+          kind: 'network',
+          runtime: 'podman',
+          socket: '-',
+          name,
+          driver,
+        }),
+      )
+      const others = networks.flatMap((each) => (isAsStarlingCreatesIt(each) ? [] : each.name))
+      if (others.length > 0) {
+        const fix = `podman network rm ${others.join(' ')} && starling podman uninstall`
+        steps.print(
+          'podman',
+          `kept the plugin, and the networks that you have made with it -> ${fix}`,
+        )
+        return entries
+      }
+      const found = await findPluginFiles(podmanPluginDir, podmanDriverName)
+      return [...entries, ...(await entriesForInstalledFiles('podman', found, { isOwn, steps }))]
     },
   }
 }
 
-const removalOfNetwork = (name: string): Undo => ({
-  id: `podman ${name}`,
-  subject: 'podman',
-  action: ['remove', `network ${name}`],
-  check: `${shellLine('podman', 'network', 'inspect', '-f', '{{.Driver}}', name)} | grep -qx ${podmanDriverName}`,
-  isFound: true,
-  command: shellLine('podman', 'network', 'rm', name),
-})
+async function planNetworkRemoval({ name }: Entry<'network'>): Promise<Change | undefined> {
+  if (!(await listStarlingNetworks()).some((each) => each.name === name)) return undefined
+  return {
+    subject: 'podman',
+    action: ['remove', `network ${name}`],
+    run: () => removeNetwork(name),
+  }
+}

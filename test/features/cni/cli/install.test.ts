@@ -247,6 +247,40 @@ describe('starling cni uninstall', () => {
   })
 })
 
+describe('a network file that the operator has edited, copied or written', () => {
+  const fileOf = (name: string) => join(confDir, `10-${name}.conflist`)
+
+  it('is neither replaced nor removed, and is named', async () => {
+    await cni('install', '--network', 'starling', 'pods')
+    const text = readFileSync(fileOf('starling'), 'utf8')
+    const own = new Map([
+      ['starling', text.replace(/"mtu": \d+/, '"mtu": 1400')],
+      ['copy', text.replace('"starling"', '"copy"')],
+      ['mine', JSON.stringify({ name: 'mine', plugins: [{ ipam: { type: 'starling-ipam' } }] })],
+    ])
+    for (const [name, contents] of own) writeFileSync(fileOf(name), contents)
+    const installed = await cni('install', '--network', ...own.keys())
+    const removed = await cni('uninstall')
+    for (const [name, contents] of own) {
+      assert.equal(readFileSync(fileOf(name), 'utf8'), contents)
+      for (const { err } of [installed, removed]) assert.match(err, new RegExp(`kept .*10-${name}`))
+    }
+    assert.equal(existsSync(fileOf('pods')), false)
+  })
+
+  it('is told from the default network of 0.5.0, which has no checksum', async () => {
+    mkdirSync(confDir)
+    const network = { bridge: 'starling0', mtu: 1500, dns: true, failsAtCheck: false }
+    for (const name of ['starling', 'copy'])
+      writeFileSync(
+        fileOf(name),
+        formatConflist({ ...network, name, further: ['portmap'], versions: ['1.0.0', '1.1.0'] }),
+      )
+    await cni('uninstall')
+    assert.deepEqual(readdirSync(confDir), ['10-copy.conflist'])
+  })
+})
+
 describe('the format of a network', () => {
   it('uses a version that all plugins support', () => {
     assert.deepEqual(commonCniVersions([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), [
