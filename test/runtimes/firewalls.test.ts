@@ -108,6 +108,8 @@ test('starling works behind ufw and firewalld, and keeps closed what they close'
       await allIsWell()
       await h1.sh('ufw delete allow out on starling0 to any port 8080 proto tcp')
       await takeDown()
+      // Docker takes a moment to bind its bridge again after the reload.
+      await eventually(h2, 'firewall-cmd --zone=docker --query-interface=docker0')
       assert.deepEqual(await readFirewalls(), before)
       await h2.sh(
         'firewall-cmd --permanent --remove-port=7873/udp; firewall-cmd --remove-port=7873/udp',

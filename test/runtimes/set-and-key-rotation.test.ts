@@ -178,7 +178,8 @@ test('a running cluster changes with one command on each host', (t) =>
         await allAreWell()
         assert.deepEqual(await tracesOn(h2), [])
       })
-      await h3.sh('starling down --delete-settings')
+      // The thief has edited the settings, so they stay.
+      await h3.sh('starling down --delete-settings; rm /etc/starling/starling.yaml')
       await assert.rejects(h3.sh(`${invitation} --timeout 3`), /handshake-failed/)
       assert.match(await h1.sh(cluster), /^OK +all 2 hosts/)
     })

@@ -9,6 +9,7 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { isStarlingBridgeName, tunnelDeviceName } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
+import { toPrintable } from '../../core/text/printable.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { findSwitches, hasLink, listLinks, planRulesRemoval } from '../changes/agent-traces.ts'
 import type { Host } from '../changes/area.ts'
@@ -18,7 +19,7 @@ import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import { findService } from '../find-service.ts'
 import type { RuntimeCleanupPlan } from '../runtime.ts'
 import { defaultSettingsPath } from '../service.ts'
-import { CommandError, exitCode, parseJsonFlag, printJson } from '../session.ts'
+import { CommandError, type CommonOptions, exitCode, parseJsonFlag, printJson } from '../session.ts'
 import { lockSettings } from '../settings-file.ts'
 import { StepReporter } from '../step-reporter.ts'
 import { unrestrictedForwardingWarning } from '../unrestricted-forwarding.ts'
@@ -73,7 +74,7 @@ export async function downCommand(args: readonly string[], features: CliFeatures
     if (isTarballInstalled())
       steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
   }
-  assertComplete(teardown)
+  assertComplete(teardown, parseJsonFlag(args))
   if (parseJsonFlag(args).json) printJson({ steps: steps.reported })
   return exitCode.success
 }
@@ -147,7 +148,14 @@ async function undoAreas(
   for (const name of names) await teardown.changes.undo(await findUndos(teardown, leftovers, name))
 }
 
-function assertComplete({ changes: { journal } }: Teardown): void {
+function assertComplete(
+  { changes: { journal }, host }: Teardown,
+  { json }: Pick<CommonOptions, 'json'>,
+): void {
+  // The JSON of a failure has no steps.
+  if (json && (journal.hasFailed || journal.hasDamage))
+    for (const { subject, text } of host.steps.reported)
+      if (subject === 'warning') console.error(`starling: ${toPrintable(text)}`)
   if (journal.writeFailure)
     throw new CommandError(
       'not-removed',

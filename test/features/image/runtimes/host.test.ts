@@ -200,7 +200,9 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         const removal = `${down} --delete-settings`
         await host.sh(`${startAndWaitFor(removal, '! docker network inspect starling &> /dev/null')}
           docker kill launcher starling-setup || true; wait`)
-        await host.sh(removal)
+        // The restored settings are not starling's to delete.
+        assert.match(await host.sh(removal), /kept volume starling-settings/)
+        await host.sh('docker volume rm starling-settings')
         assert.equal(await inventoryOf(host), before)
         await assertClosed()
       })
