@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
+import { readIdentity } from '../../../adapters/store/identity.ts'
 import type { Change, Entry } from '../../../cli/changes/entry.ts'
 import {
   type ContainerRuntime,
@@ -137,6 +138,8 @@ async function findLeftovers({
         steps.print('warning', `stopped containers cannot start without that network: ${list}`)
       const nameFile = networkNameFilePath(config.stateDir)
       if (networks.length > 0 || !existsSync(nameFile)) return []
+      // Only an identity shows that an agent has written to this directory.
+      if (!(await readIdentity(config.stateDir).catch(() => undefined))) return []
       return [{ subject: 'Docker', action: ['remove', nameFile], run: () => rm(nameFile) }]
     },
   }
