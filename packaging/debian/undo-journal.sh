@@ -77,12 +77,6 @@ try() {
     output=$("$@" 2>&1) || say "cannot $what ($(printf '%s\n' "$output" | grep -v '^exit status' | tail -n 1))"
 }
 
-# ufw and firewalld rewrite their files in place, so on a full disk they could lose the operator's rules.
-change_firewall() {
-    [ $(($(stat -f -c '%f * %S' /etc))) -ge 1048576 ] || { echo 'the disk of /etc is full' && return 1; }
-    "$@"
-}
-
 undo_file() {
     try "remove $1.starling-draft" rm -f -- "$1.starling-draft"
     if [ -f "$1" ] && [ ! -L "$1" ] && [ "$(sha256sum < "$1")" = "$2  -" ]; then
@@ -98,8 +92,8 @@ undo_ufw() {
     succeeds command -v ufw || return 0
     # shellcheck disable=SC2086
     case $1 in
-        'route '*) try "remove ufw's rule $1" change_firewall ufw route delete ${1#route } comment starling ;;
-        *) try "remove ufw's rule $1" change_firewall ufw delete $1 comment starling ;;
+        'route '*) try "remove ufw's rule $1" ufw route delete ${1#route } comment starling ;;
+        *) try "remove ufw's rule $1" ufw delete $1 comment starling ;;
     esac
 }
 
@@ -126,10 +120,8 @@ undo_firewalld() {
         say "firewalld keeps the $type $name until it reloads"
     elif [ "$item" = itself ] && is_used_by_operator "$type" "$name"; then
         say "kept the $type $name, because rules of yours use it"
-    elif [ "$scope" = runtime ]; then
-        try "run $* $removal" "$@" "$removal"
     else
-        try "run $* $removal" change_firewall "$@" "$removal"
+        try "run $* $removal" "$@" "$removal"
     fi
 }
 

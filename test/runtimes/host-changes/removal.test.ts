@@ -98,6 +98,17 @@ test('removing starling deletes nothing that it did not make', (t) =>
       assert.deepEqual(await openPorts(), [])
     })
 
+    await onCleanHost('a purge that cannot close the firewall can be repeated', async () => {
+      await host.sh(`${up}; docker network rm starling; dpkg --remove starling`)
+      // dpkg needs a few blocks for itself.
+      const { stderr } = await withFullDisk(host, 200, () =>
+        host.tryScript('dpkg --purge starling'),
+      )
+      assert.match(stderr, /cannot close the firewall, because the disk of \/etc is full/)
+      await host.sh('dpkg --purge starling')
+      assert.deepEqual(await openPorts(), [])
+    })
+
     await onCleanHost('a purge is complete although /etc/starling is full', async () => {
       await host.sh(`${up}; mv /etc/starling settings; mkdir /etc/starling
         mount -t tmpfs -o size=$((4096 * $(ls settings | wc -l))) tmpfs /etc/starling; cp -a settings/* /etc/starling`)

@@ -29,13 +29,17 @@ const exitCodesForAbsent = [1, 112, 127, 140]
 /** ufw and firewalld rewrite their files in place, so on a full disk they could lose the operator's rules. */
 export async function changeFirewall(words: CommandLine): Promise<ProgramResult> {
   const writesFiles = words[0] !== 'firewall-cmd' || words[1] === '--permanent'
-  const { bfree, bsize } = statfsSync('/etc')
-  if (writesFiles && bfree * bsize < freeBytesMin)
-    return { exitCode: 1, stdout: '', stderr: 'the disk of /etc is full' }
+  if (writesFiles && isDiskFull()) return { exitCode: 1, stdout: '', stderr: fullDiskText }
   return runSlowProgram(words)
 }
 
+function isDiskFull(): boolean {
+  const { bfree, bsize } = statfsSync('/etc')
+  return bfree * bsize < freeBytesMin
+}
+
 const freeBytesMin = 1_048_576
+const fullDiskText = 'the disk of /etc is full'
 
 export interface RuleRemoval {
   readonly line: string
@@ -48,6 +52,8 @@ export async function planRuleRemoval(rule: FrontendRule): Promise<RuleRemoval |
   const by = (words: CommandLine, findObstacle?: () => Promise<string | undefined>) => ({
     line: formatCommandLine(words),
     async run(reportAs: (text: string) => void) {
+      // starling's own rules have then stayed too, and would pass for the operator's.
+      if (findObstacle && isDiskFull()) throw new Error(fullDiskText)
       const obstacle = await findObstacle?.()
       if (obstacle) return reportAs(obstacle)
       const result = await changeFirewall(alsoWhileStopped(words))
