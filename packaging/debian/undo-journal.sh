@@ -33,11 +33,13 @@ undo_journal() (
 )
 
 # Prints the lines of the journals that exist, each once. An editor may have added a BOM, CRs or comments.
-read_journals() {
+read_journals() (
+    export LC_ALL=C
     for file; do
         [ ! -f "$file" ] || { tr '\r' '\n' < "$file" && echo; }
-    done | LC_ALL=C sed "s/^$(printf '\357\273\277')//" | LC_ALL=C awk 'NF && !/^#/ && !seen[$0]++'
-}
+    done | sed "s/^$(printf '\357\273\277')//; /^#/d; /^[[:space:]]*\$/d" |
+        cat -n | sort -s -u -t "$tab" -k 2 | sort -n | cut -f 2-
+)
 
 undo_entry() {
     case "$1 $#" in
