@@ -23,7 +23,7 @@ export interface Service {
   readonly restartAction: StepAction
   /** Replaces an agent of another version with this version. */
   upgrade?(plan: ServicePlan, steps: StepReporter): Promise<void>
-  /** What makes the service read the settings at `path`. */
+  /** Returns the changes that point the service at the settings file `path`. */
   findMissingLink?(path: string): Change[]
   /** What the agent needs on the host before it starts with these settings. These three are as in `Area`. */
   findMissing(config: Config): Promise<Change[]>

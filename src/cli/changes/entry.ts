@@ -49,11 +49,11 @@ export interface Change {
   readonly subject: string
   readonly action: StepAction
   readonly run: StepWork
-  /** What the journal needs to undo this change, in the order in which to undo it. */
+  /** The journal entries for this change, in undo order. */
   readonly entries?: readonly Entry[]
 }
 
-/** What only the program can undo is never stored, and comes as a change. */
+/** A journal entry, or a step that only the program can run. Such a step is never stored. */
 export type Undo = Entry | Change
 
 export const isEntry = (undo: Undo): undo is Entry => 'kind' in undo

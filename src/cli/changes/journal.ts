@@ -112,7 +112,7 @@ export class Journal {
   }
 }
 
-/** Of two equal entries, the first keeps its place. */
+/** Removes duplicate entries, and keeps the first of each. */
 export const distinct = <T extends Undo>(undos: readonly T[]): T[] =>
   [...Map.groupBy(undos, (each) => (isEntry(each) ? keyOf(each) : each)).values()].flatMap((same) =>
     same.slice(0, 1),

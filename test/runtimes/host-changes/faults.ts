@@ -69,7 +69,7 @@ export const editByHand = (journal: string): string => `[ ! -f ${journal} ] || {
     echo '$(rm -rf /var/lib/dpkg) damaged'; } | sed 's/$/\\r/' > edited
   cat edited > ${journal}; }`
 
-/** What `down` advises. */
+/** Deletes the damaged lines, as `down` advises. */
 export const undoEditByHand = (journal: string): string =>
   `[ ! -f ${journal} ] || { sed -i '/damaged/d; /# mine/d' ${journal}; [ -s ${journal} ] || rm ${journal}; }`
 

@@ -94,7 +94,7 @@ export const withRuntimeCopy = (rule: FrontendRule): FrontendRule[] =>
     ? [rule, { ...rule, scope: 'runtime' }]
     : [rule]
 
-/** Names the zone of a rule for the default zone, which may be another one by the time the rule is removed. */
+/** Fills in the default zone's name, because the default may change before the rule is removed. */
 export async function withNamedZone(rule: FrontendRule): Promise<FrontendRule> {
   if (rule.kind === 'ufw' || rule.name !== '-') return rule
   const { exitCode, stdout } = await runSlowProgram(['firewall-cmd', '--get-default-zone'])
