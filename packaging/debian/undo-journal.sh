@@ -144,15 +144,13 @@ undo_network() {
         *) field=.Driver && set -- podman ;;
     esac
     succeeds command -v "$1" || return 0
-    # If the runtime does not answer, the removal names the network.
-    if succeeds "$@" version; then
-        format="{{$field}} {{range .Labels}}label {{end}}{{range \$key, \$_ := .Options}}{{\$key}} {{end}}"
-        found=$("$@" network inspect -f "$format" -- "$name" 2> /dev/null)
-        [ "${found%% *}" = "$driver" ] || return 0
-        for word in ${found#* }; do
-            is_own_option "$word" || { say "kept network $name, which you have made" && return 0; }
-        done
-    fi
+    succeeds "$@" version || { say "cannot remove network $name ($1 does not answer)" && return 0; }
+    format="{{$field}} {{range .Labels}}label {{end}}{{range \$key, \$_ := .Options}}{{\$key}} {{end}}"
+    found=$("$@" network inspect -f "$format" -- "$name" 2> /dev/null)
+    [ "${found%% *}" = "$driver" ] || return 0
+    for word in ${found#* }; do
+        is_own_option "$word" || { say "kept network $name, which you have made" && return 0; }
+    done
     try "remove network $name" "$@" network rm -- "$name"
 }
 
