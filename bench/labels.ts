@@ -8,7 +8,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
 import { median } from '../simulations/statistics.ts'
-import { defineListWithoutText } from '../src/core/lists/list-definition.ts'
 import { allLinesOfList, emptyPagedList } from '../src/core/lists/pages.ts'
 import { PublishedContainerList } from '../src/core/lists/published-container-list.ts'
 import { truncatedSha256 } from '../src/wire/lists.ts'
@@ -121,7 +120,7 @@ async function timed(work: () => Promise<unknown>): Promise<number> {
 function measureChange(nodes: CrowdNodes): Record<'lines' | 'bytes', number> {
   const stored = nodes.listsOf(0).get('labels') ?? emptyPagedList
   const options = { hash: truncatedSha256, changed: () => undefined }
-  const list = new PublishedContainerList(defineListWithoutText('labels'), stored, options)
+  const list = new PublishedContainerList('labels', stored, options)
   list.set([...allLinesOfList(stored), sharedLineOf('172.16.0.100', 'project0-service-10')])
   const { added } = list.takeVersionHeader(0)
   return { lines: added.split('\n').length, bytes: added.length }

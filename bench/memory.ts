@@ -9,6 +9,7 @@ import { childPidsOf, cpuTimeMs, memoryMb } from '../simulations/lab/processes.t
 import { loadOrCreateIdentity } from '../src/adapters/store/identity.ts'
 import { openStore } from '../src/adapters/store/store.ts'
 import type { NodeRecord } from '../src/core/records/record.ts'
+import type { StoredContainerLists } from '../src/core/vocabulary/effect.ts'
 import { createEntrySigner, keyPairFromSeed } from '../src/wire/signature.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, startAgents, withCluster } from './cluster.ts'
@@ -124,18 +125,23 @@ export async function remember(
   { directory }: LabHost,
   count: number,
   more: (index: number) => Partial<NodeRecord> = () => ({}),
+  listsOf: (index: number) => StoredContainerLists['lists'] = () => [],
 ): Promise<void> {
   const state = join(directory, 'state')
   await mkdir(directory, { recursive: true })
   const own = await loadOrCreateIdentity(state, () => seedOf(0xffff_ffff))
   const store = await openStore(state, own.id)
+  const entries = Array.from({ length: count }, (_, index) => {
+    const keys = keyPairFromSeed(seedOf(index))
+    const lists = listsOf(index)
+    const heads = lists.map(([name, { root }]) => ({ name, root, added: '', removed: '' }))
+    const record = recordOf(index, { ...more(index), origin: keys.id, lists: heads })
+    return { entry: createEntrySigner(keys)(record), node: keys.id, lists }
+  })
   await store.persistKnownEntries(
-    Array.from({ length: count }, (_, index) => {
-      const keys = keyPairFromSeed(seedOf(index))
-      const entry = createEntrySigner(keys)(recordOf(index, { ...more(index), origin: keys.id }))
-      return { entry, remainMs: Number.POSITIVE_INFINITY }
-    }),
+    entries.map(({ entry }) => ({ entry, remainMs: Number.POSITIVE_INFINITY })),
   )
+  for (const each of entries) if (each.lists.length > 0) await store.persistLists(each)
 }
 
 function pidsOf(host: LabHost): { agent: number; reader: number } {

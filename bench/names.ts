@@ -11,6 +11,8 @@ import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
+import { emptyPagedList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
+import { truncatedSha256 } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, startAgents, wipe, withCluster } from './cluster.ts'
 import { agentPool, remember } from './memory.ts'
@@ -53,10 +55,12 @@ const containersOf = (host: number) =>
     name: `project${host}-service-${at}`,
   }))
 
-const listOf = (host: number): string =>
-  containersOf(host)
-    .map(({ address, name }) => `${address} ${name}`)
-    .join('\n')
+const listOf = (host: number): PagedList =>
+  replaceAllLinesOfList(
+    emptyPagedList,
+    containersOf(host).map(({ address, name }) => `${address} ${name}`),
+    truncatedSha256,
+  )
 
 async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
   const [host] = cluster.hosts
@@ -74,10 +78,12 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
     await remember(host, known, () => unwatched)
     const plain = await rssAfter(() => host.startAgent(options, program))
     await wipe(cluster)
-    await remember(host, known, (index) => ({
-      ...unwatched,
-      extensions: [['names', listOf(index)]],
-    }))
+    await remember(
+      host,
+      known,
+      () => unwatched,
+      (index) => [['names', listOf(index)]],
+    )
     const named = await rssAfter(() => startAgentWithDns(host, options, program))
     addedMb.push(named - plain)
   }

@@ -31,6 +31,7 @@ export function recordOf(index: number, more: Partial<NodeRecord> = {}): NodeRec
     awarded: [],
     draining: false,
     software: 'bench',
+    lists: [],
     ...more,
   }
 }

@@ -2,7 +2,6 @@
 
 import {
   checkOutEarlierVersion,
-  commitsOfPastReleases,
   latestReleaseCommit,
 } from '../simulations/chaos/earlier-version.ts'
 import { debianTesting } from './debian-testing.ts'
@@ -15,5 +14,4 @@ if (failure) {
   process.exit(1)
 }
 await Promise.all([debianTesting(), nftRoot('trixie')])
-for (const commit of [latestReleaseCommit, ...commitsOfPastReleases.slice(-1)])
-  await checkOutEarlierVersion(commit)
+await checkOutEarlierVersion(latestReleaseCommit)

@@ -1,4 +1,4 @@
-/** Pins the runtimes that `npm run test:runtimes` takes from conda-forge, because Debian's are too old. */
+/** Pins the runtimes that `npm run test:runtimes` takes from conda-forge, because Debian has other versions. */
 
 import { execFileSync } from 'node:child_process'
 import { globSync } from 'node:fs'
@@ -20,12 +20,14 @@ const versions: Readonly<Record<string, string>> = {
 }
 
 export const runtimesDirectory = join(import.meta.dirname, '../node_modules/.cache/runtimes')
+export const oldNodeDirectory = `${runtimesDirectory}-node-12`
 export const compose2Directory = `${runtimesDirectory}-compose-2`
 
 /** Returns what went wrong, or undefined once all are installed. */
 export const installRuntimes = async (): Promise<string | undefined> =>
   (await install(runtimesDirectory, versions)) ??
-  install(compose2Directory, { 'docker-compose': '2.40.1' })
+  (await install(compose2Directory, { 'docker-compose': '2.40.1' })) ??
+  install(oldNodeDirectory, { nodejs: '12.22.6' })
 
 async function install(directory: string, wanted: typeof versions): Promise<string | undefined> {
   const pins = Object.entries(wanted)

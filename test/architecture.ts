@@ -58,6 +58,12 @@ const layers = [
   'features',
 ]
 
+/**
+ * A migration is imported by the one reader of what it converts, in any layer, and may import what that reader may.
+ * The stricter rules below keep it out of the core, the ports and the wire.
+ */
+const migrations = '^src/migrations/'
+
 const featureList = '^src/features/features[.]ts$'
 /** The files that every feature may import: the `Feature` type and the interfaces that features offer each other. */
 const featureInterfaceFiles = '^src/features/(feature|offers)[.]ts$'
@@ -119,7 +125,7 @@ const strictImportRules: readonly ImportRule[] = [
 const projectImportRules: readonly ImportRule[] = [
   ...layers.slice(0, -1).map((layer, at) => ({
     from: `^src/${layer}/`,
-    to: [`^src/(${layers.slice(0, at + 1).join('|')})/`],
+    to: [`^src/(${layers.slice(0, at + 1).join('|')})/`, migrations],
   })),
   {
     from: `^src/features/(?!(?:${Object.keys(allowedFeatureImports).join('|')})/)([\\w-]+)/`,
@@ -139,8 +145,16 @@ const projectImportRules: readonly ImportRule[] = [
     to: ['^src/(core|wire|ports|adapters/firewall)/', '^src/adapters/netlink/set-elements[.]ts$'],
   },
   {
-    from: '^src/adapters/(?!doctor/|firewall/)([^/]+)/',
+    from: '^src/adapters/(?!doctor/|firewall/|store/)([^/]+)/',
     to: ['^src/(core|wire|ports)/', '^src/adapters/$1/'],
+  },
+  {
+    from: '^src/adapters/store/',
+    to: [
+      '^src/(core|wire|ports|adapters/store)/',
+      '^src/adapters/host/atomic-file[.]ts$',
+      migrations,
+    ],
   },
   {
     from: '^src/adapters/doctor/',
@@ -155,6 +169,7 @@ const projectImportRules: readonly ImportRule[] = [
   {
     from: '^src/cli/',
     to: [
+      migrations,
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
       '^src/core/(records/(digest|record)|admission/(credential|trust-store)|kernel/(firewall-needs|resources|tables/table)|host/forward-rules|vocabulary/note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
@@ -229,7 +244,7 @@ const forbidden: IForbiddenRuleType[] = [
   },
   {
     name: 'no folder without a layer',
-    from: { path: '^src/[^/]+/', pathNot: `^src/(${layers.join('|')})/` },
+    from: { path: '^src/[^/]+/', pathNot: [`^src/(${layers.join('|')})/`, migrations] },
     to: {},
   },
   {

@@ -55,12 +55,10 @@ describe('the tiers', () => {
 
   it("have no two files whose labs would remove each other's namespaces", () => {
     const labs = listTestFiles(tests).flatMap((file) =>
-      [...read(file).matchAll(/(?:withLab|withPair|testReleases)\(\s*'([\w-]+)'/g)].map(
-        ([, name]) => ({
-          file,
-          prefix: `${name}-`,
-        }),
-      ),
+      [...read(file).matchAll(/(?:withLab|withPair)\(\s*'([\w-]+)'/g)].map(([, name]) => ({
+        file,
+        prefix: `${name}-`,
+      })),
     )
     const clashing = labs.filter((lab) =>
       labs.some((other) => other.file !== lab.file && other.prefix.startsWith(lab.prefix)),

@@ -1,4 +1,4 @@
-/** Builds earlier releases of starling from git, to test upgrades and downgrades while traffic is flowing. */
+/** Builds an earlier version of starling from git, to test upgrades while traffic is flowing. */
 
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -17,44 +17,8 @@ const recipeDigest = createHash('sha256').update(build.toString()).digest('hex')
 /** git refuses to read a clone that belongs to another user without this. */
 const git = ['git', '-c', 'safe.directory=*', '-C', repository]
 
-/** The last release that lists each host of the cluster in the operator's firewall. */
-export const lastReleaseWithoutForwardTable = '58e682b850985b8123c7cfcdacf7ba9912018ea7'
-
-/** Version 0.3.0. A backup can undo its lock-outs, and its image is started by a compose file. */
-export const commitOfVersion030 = '06f699bec72d6fe4888e3cff515a9256e67f9971'
-
-/** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
-export const lastReleaseWithoutEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
-
-/** The last release without network isolation between containers. */
-export const lastReleaseWithoutNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
-
-/**
- * The last release without service addresses. Its network isolation identifies Compose projects by their DNS names.
- */
-export const lastReleaseWithoutServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
-
-/** The last release that left forwarding unrestricted on Docker hosts. It is a build of 0.2.0. */
-export const lastReleaseWithOpenForwarding = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
-
-/** Version 0.4.0, whose `starling compose` tells an internal service by its MAC address. */
-export const firstReleaseWithCompose = '09e0612f7c8e0949e66db29926ebae8875b88755'
-
-/** Version 0.5.0, whose journal has shell commands. */
-export const commitOfVersion050 = 'e9f2e03760f2efa2af829ff98f98b5b2f4a9c2ce'
-
-/** All released versions, the latest first. */
-export const commitsOfPastReleases = [
-  firstReleaseWithCompose,
-  lastReleaseWithoutForwardTable,
-  commitOfVersion030,
-  lastReleaseWithOpenForwarding,
-  lastReleaseWithoutServices,
-  lastReleaseWithoutNetworkPolicy,
-  lastReleaseWithoutEncryption,
-  'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
-] as const
-export const [latestReleaseCommit] = commitsOfPastReleases
+/** Version 0.5.0, the only release from which a running cluster can be upgraded. */
+export const latestReleaseCommit = 'e9f2e03760f2efa2af829ff98f98b5b2f4a9c2ce'
 
 /** Returns the path of a commit's executable, or undefined if this clone lacks the commit. */
 export async function buildEarlierVersion(commit: string): Promise<string | undefined> {

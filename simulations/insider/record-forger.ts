@@ -68,6 +68,7 @@ export class RecordForger {
       awarded: [],
       draining: false,
       software: 'hostile',
+      lists: [],
       ...this.#certificateOf(keys),
       ...overrides,
     })

@@ -20,11 +20,6 @@ import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import type { SimulatedCertificateIssuer } from './certificate-issuer.ts'
-import {
-  handleEventAsLegacyAgent,
-  signerThatMimicsOlderAgent,
-  toLegacyState,
-} from './earlier-version.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from './fake-kernel-adapters.ts'
 import { createFakeKernelAdapters } from './fake-kernel-adapters.ts'
 import { HostClock } from './host-clock.ts'
@@ -142,8 +137,6 @@ export class SimulatedHost {
   #certificate: Uint8Array | undefined
   /** If true, the next start simulates a newer version of the agent. */
   isUpgraded = false
-  /** If true, the next start simulates an older agent, which cannot exchange container lists in pages. */
-  isDowngraded = false
   /**
    * If set, the host's outgoing connections come from this address. Peers still dial the host at its usual addresses.
    */
@@ -245,7 +238,7 @@ export class SimulatedHost {
   /** Starts an agent process with the state stored on the host's disk. */
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
-    const snapshot = this.isDowngraded ? toLegacyState(this.store.load()) : this.#loadState()
+    const snapshot = this.#loadState()
     const transport = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
@@ -389,7 +382,6 @@ export class SimulatedHost {
       ...(this.isUpgraded
         ? { signEntry: this.#options.newerVersionSigner, software: 'starling/later' }
         : {}),
-      ...(this.isDowngraded && { signEntry: signerThatMimicsOlderAgent(this.config.signEntry) }),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.toHostTime(now),
       hasSeeds: seeds.length > 0 || snapshot.known.length > 0,
     }
@@ -417,7 +409,6 @@ export class SimulatedHost {
     hostClock: HostClock,
   ): EventLoop {
     const { observer } = this.#options
-    const { isDowngraded } = this
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
@@ -463,8 +454,7 @@ export class SimulatedHost {
       machine: {
         step: (event, now) => {
           this.#trace(`< ${summariseForTrace(event)}`)
-          const step = (each: AgentEvent) => agent.step(each, now)
-          const effects = isDowngraded ? handleEventAsLegacyAgent(event, step) : step(event)
+          const effects = agent.step(event, now)
           observer.onEffects(this, effects)
           return effects
         },

@@ -59,7 +59,6 @@ const missingReportReasons: Readonly<Record<ReasonForMissingHealthReport, string
   'agent-down': 'its agent does not answer',
   'host-down': 'the host does not answer',
   displaced: 'another node has its address',
-  'too-old': 'its version cannot report its health',
   'no-answer': 'it did not answer in time',
 }
 

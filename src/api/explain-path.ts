@@ -1,6 +1,5 @@
 /** Follows a packet from one address to another and back, with the help of the agents on its path. */
 
-import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
 import { findAddressOwner } from '../core/paths/explain/address-owner.ts'
 import { concludeTrace, makeTraceStep } from '../core/paths/explain/trace-step.ts'
@@ -90,12 +89,7 @@ async function fetchHostTrace(
   try {
     return { ...host, unanswered: '', ...(await ask(node)) }
   } catch (thrown) {
-    const { status, message } = toCallRefusedError(thrown)
-    const isOld = status === grpc.status.UNIMPLEMENTED
-    const unanswered = isOld
-      ? `${node.name} runs ${node.software}, which lacks this check: update its agent`
-      : message
-    return { ...host, unanswered, ...nothing }
+    return { ...host, unanswered: toCallRefusedError(thrown).message, ...nothing }
   }
 }
 

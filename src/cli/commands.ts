@@ -123,13 +123,9 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
   // Hidden from the help, because they are run by starling's installed package, not by users.
   program
     .command('limit-forwarding', { hidden: true })
-    .addArgument(
-      new Argument('<occasion>').choices(['before-docker', 'after-docker', 'after-upgrade']),
-    )
+    .addArgument(new Argument('<occasion>').choices(['before-docker', 'after-docker']))
     .action(run(() => import('./limit-forwarding.ts'), 'limitForwarding'))
-  program
-    .command('migrate', { hidden: true })
-    .action(run(() => import('./migrations/migrate.ts'), 'migrate'))
+  program.command('migrate', { hidden: true }).action(run(() => import('./migrate.ts'), 'migrate'))
 }
 
 const dryRunText = 'print what it would do, and change nothing'

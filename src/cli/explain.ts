@@ -193,7 +193,7 @@ function nodeRows(answer: api.ExplainNodeResponse): Rows {
 const announcerRows = (announcers: readonly api.AnnouncerInfo[]): Rows =>
   announcers.map(({ prefix, name }) => ['announced', `${prefix} by ${name}`])
 
-/** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
+/** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.5.0`. */
 function formatPeerSummary(peer: api.PeerInfo): string {
   const state = formatPeerStateInDetail(peer, Date.now())
   if (peer.self) return state

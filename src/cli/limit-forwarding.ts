@@ -1,13 +1,12 @@
 /**
  * Implements `starling limit-forwarding`, which keeps a Docker host and its containers closed while no agent is running.
- * The installed package runs it when Docker starts and after an upgrade.
+ * The installed package runs it when Docker starts.
  */
 
 import { readdir } from 'node:fs/promises'
 import { readProgramOutput } from '../adapters/doctor/fact.ts'
 import { readHostNetworks } from '../adapters/doctor/firewall.ts'
 import { createFirewall, type FirewallOptions } from '../adapters/firewall/firewall.ts'
-import { inferWhoEnabledForwarding } from '../adapters/firewall/forward-policy/forwarding-change.ts'
 import { listOwnNftTables } from '../adapters/firewall/own-tables.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
@@ -37,13 +36,12 @@ import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
 import { findSystemdService } from './systemd.ts'
 
-type Trigger = 'before-docker' | 'after-docker' | 'after-upgrade'
+type Trigger = 'before-docker' | 'after-docker'
 
 export async function limitForwarding(
   trigger: Trigger,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (trigger === 'after-upgrade') inferWhoEnabledForwarding()
   const schema = settingsSchemaOf(features)
   const serviceConfig = loadConfig({
     schema,

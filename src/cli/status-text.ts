@@ -150,12 +150,8 @@ function formatStatusDetails(
   return formatLabelledRows(rows)
 }
 
-/**
- * Formats how many network paths to other nodes are working, silent (probes get no reply) or untested. Empty if there
- * are no paths, or if the agent's version is too old to report them.
- */
-function formatPathCounts({ paths }: StatusResponse): string {
-  const { works = 0, silent = 0, untested = 0 } = paths ?? {}
+/** Formats how many paths to other nodes are working, silent or untested. Empty if there are no paths. */
+function formatPathCounts({ paths: { works, silent, untested } }: StatusResponse): string {
   const counts = Object.entries({ working: works, silent, untested }).filter(
     ([, count]) => count > 0,
   )

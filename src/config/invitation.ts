@@ -4,11 +4,11 @@
  */
 
 import { crc32 } from 'node:zlib'
+import { closedByDefaultSuffix } from '../core/records/previous-release.ts'
 import { parseKeyChange } from '../wire/cluster-key.ts'
 import { parseJson } from '../wire/files/json.ts'
 import { unquote } from '../wire/files/text.ts'
 import type { KeyOffer } from '../wire/key-history.ts'
-import { closedByDefaultFieldName, closedByDefaultSuffix } from './closed-by-default.ts'
 import { parseKeyChanges } from './key-changes.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
@@ -32,16 +32,11 @@ const invitationPrefix = 'starling-invitation:'
 
 /**
  * Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. The key's line follows a second
- * prefix, where older versions stop reading. They would refuse an unknown field.
+ * prefix.
  */
 export function encodeInvitation(values: RawSettingValues): string {
-  const {
-    [keyLineFieldName]: line = [],
-    [closedByDefaultFieldName]: isClosed,
-    ...fields
-  } = Object.fromEntries(values)
-  const json = JSON.stringify(fields) + (isClosed ? closedByDefaultSuffix : '')
-  const body = Buffer.from(json).toString('base64url')
+  const { [keyLineFieldName]: line = [], ...fields } = Object.fromEntries(values)
+  const body = Buffer.from(JSON.stringify(fields)).toString('base64url')
   return [body + checksumOf(body), ...line].map((part) => invitationPrefix + part).join('')
 }
 
@@ -80,7 +75,7 @@ export function parseInvitation(schema: SettingsSchema, input: string): RawSetti
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
     )
-  const closure = decoded.endsWith(closedByDefaultSuffix) && { [closedByDefaultFieldName]: [] }
+  const closure = decoded.endsWith(closedByDefaultSuffix) && { allowFrom: ['none'] }
   return new Map(
     Object.entries({ ...data, ...closure, ...(line && { [keyLineFieldName]: [line] }) }),
   )

@@ -6,6 +6,7 @@
  */
 
 import { existsSync, lstatSync, realpathSync } from 'node:fs'
+import { historyBesideLinkOf } from '../migrations/key-history.ts'
 import { type AppliedKeyChange, encodeKeyChange, parseKeyChange } from '../wire/cluster-key.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
@@ -16,18 +17,13 @@ import type { ConfigProblem } from './source.ts'
 export const keyChangesFileOf = (keyFile: string): string =>
   `${existsSync(keyFile) && lstatSync(keyFile).isSymbolicLink() ? realpathSync(keyFile) : keyFile}.changes`
 
-/** All places where a history may lie. Version 0.3.0 writes it beside a symbolic link. */
-export const keyChangesFilesOf = (keyFile: string): string[] => [
-  ...new Set([keyChangesFileOf(keyFile), `${keyFile}.changes`]),
-]
-
 /**
  * Reads the cluster key and its rotation history. `where` says where the key file was configured, for error messages.
  */
 export function readKeyHistory(keyFile: string, where: string): KeyHistory | ConfigProblem {
   const key = readKeyFile(keyFile, where)
   if (typeof key !== 'string') return key
-  for (const path of keyChangesFilesOf(keyFile).filter(existsSync)) {
+  for (const path of [keyChangesFileOf(keyFile), historyBesideLinkOf(keyFile)].filter(existsSync)) {
     const bytes = readBytesOrProblem(path, where)
     if ('mend' in bytes) return bytes
     const all = parseKeyChanges(decodeLines(bytes))

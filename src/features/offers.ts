@@ -95,9 +95,7 @@ export interface DnsSettingsSource {
 
 /** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
 export function dnsServersFromStatus(status: object): readonly string[] | undefined {
-  const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
-  // Older agents leave `nameservers` empty, so also return `addresses`, the addresses of the agent's bridge.
-  return dns ? [...dns.nameservers, ...dns.addresses] : undefined
+  return (status as { dns?: { nameservers: readonly string[] } | null }).dns?.nameservers
 }
 
 export interface DockerContainersView {

@@ -142,8 +142,7 @@ const packRecord = (record: NodeRecord) => ({
   ...packReachabilityFields(record),
   ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
   ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
-  ...(record.lists && { lists: record.lists.map(packListHeader) }),
-  ...Object.fromEntries(record.extensions ?? []),
+  lists: record.lists.map(packListHeader),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
@@ -227,8 +226,7 @@ function decodeRecord(
     ...(fields.staged !== undefined && {
       staged: expectList(fields.staged, recordLimits.staged, 'staged', decodeStagedSetting),
     }),
-    ...(fields.lists !== undefined && { lists: decodeListHeaders(fields.lists) }),
-    ...extractExtensions(fields),
+    lists: decodeListHeaders(fields.lists ?? []),
     ...extractCertificate(fields),
   }
 }
@@ -263,22 +261,6 @@ function decodeListHeaders(value: unknown): ContainerListHeader[] {
   })
   const names = new Set(heads.map(({ name }) => name))
   return names.size === heads.length ? heads : throwMalformed('two lists of one name')
-}
-
-const builtInStringFields = ['kind', 'cluster', 'name', 'software']
-
-/**
- * Collects the fields that features add to a record. These are all its string fields except the built-in ones in
- * `builtInStringFields`.
- */
-function extractExtensions(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
-  const extensions = Object.entries(fields)
-    .filter(
-      (field): field is [string, string] =>
-        typeof field[1] === 'string' && !builtInStringFields.includes(field[0]),
-    )
-    .slice(0, recordLimits.extensions)
-  return extensions.length > 0 ? { extensions } : {}
 }
 
 function decodeLocationFields(

@@ -68,7 +68,7 @@ export interface KeyRotationRequest {
 /**
  * How a rotation raises the serial. Hosts follow the highest serial, so a locked-out node counts for more than
  * thousands of routine rotations. `routineMax` is the range of a random step, which keeps concurrent rotations apart.
- * Version 0.3.0 takes its serials from the clock, and `lockOutMin` is above all of those.
+ * A stored serial may come from a clock, and `lockOutMin` is above all of those.
  */
 const serialSteps = { routineMax: 2 ** 16, perLockedOutNode: 2 ** 28, lockOutMin: 10 ** 13 }
 /** How many locked-out nodes a line repeats from unfinished rotations. The roster keeps the others out too. */

@@ -78,13 +78,15 @@ describe('the path between two addresses', () => {
     for (const { there } of await Promise.all(late)) assert.equal(there.length, 8)
   })
 
-  test('is unknown if an agent is too old to answer, and names its version', async () => {
-    const old = askWho(Buffer.from('-[12,"unsupported","this agent does not support that call"]'))
+  test('is unknown if an agent refuses to answer, and gives its reason', async () => {
+    const refuse = askWho(
+      Buffer.from('-[12,"unsupported","this agent does not support that call"]'),
+    )
     const { hops, verdict } = await explainPath(healthyView(), { from, to }, async (node, asked) =>
-      node.origin === nodeB ? old(node, asked) : { there: [], back: [] },
+      node.origin === nodeB ? refuse(node, asked) : { there: [], back: [] },
     )
     assert.equal(verdict, 'unknown')
-    assert.match(hops[0]?.unanswered ?? '', /^b runs 0\.1\.0, which lacks this check/)
+    assert.match(hops[0]?.unanswered ?? '', /does not support that call/)
   })
 
   test('accepts only a limited number of steps from a peer, and only known verdicts', async () => {

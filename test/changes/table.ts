@@ -16,7 +16,7 @@ export const testsOfEveryChange: readonly string[] = [
 const everything = ['**/*']
 /** A cluster forms, routes packets and repairs itself. */
 const smoke = ['e2e/{demo,repair}']
-const mixedClusters = ['e2e/{released,intermediate-releases}', 'features/*/e2e/{released,upgrade}']
+const mixedClusters = ['**/e2e/released']
 const keys = ['e2e/{admission,key-advice,restore}', 'runtimes/set-and-key-rotation']
 const leases = ['e2e/{leases,lost-leases}', 'features/cni/e2e/*', 'features/stellar/e2e/*']
 const paths = ['e2e/{explain,nat,tunnel,tunnel-rules,underlays,uplink}']
@@ -61,7 +61,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/features/docker/**', ['features/*labels*/**/*']],
   ['src/features/image/**', ['image/*', 'runtimes/host-changes/sequences']],
   ['src/features/kubernetes/**', ['features/policy/e2e/{nodes,pods}']],
-  ['src/features/names/**', ['e2e/released']],
+  ['src/features/{compose,names,policy,services}/**', mixedClusters],
   ['src/features/{names,services}/**', ['runtimes/{existing-workloads,up}']],
   ['src/features/page/browser/**', ['features/page/*']],
   ['src/features/podman/**', ['runtimes/up', '**/runtimes/projects']],
@@ -77,7 +77,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/core/host/**', [...smoke, ...ownTables, 'e2e/{forward-policy,host-changes,tunnel}']],
   ['src/core/kernel/*', [...smoke, 'adapters/netlink/*', 'e2e/host-changes']],
   ['src/core/kernel/tables/**', ownTables],
-  ['src/core/lists/**', ['features/**/e2e/{lists,names,released,restore}']],
+  ['src/core/lists/**', [...mixedClusters, 'features/**/e2e/{lists,names,restore}']],
   ['src/core/liveness/**', ['e2e/{agent-down,cloned-hosts,reclaim}', 'simulations/chaos/e2e/*']],
   ['src/core/routing/**', [...smoke, 'e2e/{agent-down,host-changes,nat,pools,tunnel}']],
   ['src/core/{host/forward-*,host/firewall-*,kernel/tables/forward*.ts}', firewall],
@@ -91,7 +91,11 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/adapters/netlink/**', ['adapters/netlink/*', ...smoke, '**/e2e/first-packets']],
   ['src/adapters/netlink/**', ['e2e/{host-changes,kernel-notification-flood,tunnel,uplink}']],
   ['src/adapters/netlink/{conntrack,set-elements}.ts', ['features/{policy,services}/e2e/*']],
-  ['src/adapters/store/**', ['adapters/store/*', 'e2e/{full-disk,*leases,released,restore}']],
+  [
+    'src/adapters/store/**',
+    ['adapters/store/*', 'e2e/{full-disk,*leases,restore}', ...mixedClusters],
+  ],
+  ['src/migrations/**', ['**/released/stored-files', '**/earlier-release']],
   ['src/adapters/telemetry/**', ['e2e/{closed-pipe,problems,unread-log}']],
   ['src/adapters/web/**', ['features/{metrics,page}/**/*']],
   ['src/{adapters,cli}/doctor/**', ['cli/doctor/*', 'e2e/{doctor,missing-modules}']],
@@ -144,7 +148,10 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['docs/reference/requirements.md', ['**/oldest-nft']],
   ['docs/reference/by-hand.md', ['runtimes/plain-namespaces']],
   ['bench/*', ['bench']],
-  ['test/released/**', ['adapters/store/released-files']],
+  [
+    '{test/released/**,test/features/*/released/record.ts}',
+    ['**/released/stored-files', 'migrations/*', '**/earlier-release'],
+  ],
   ['test/transcripts/*', ['core/agent/transcript']],
   ['test/deploy/alerts.test.yml', ['deploy/alerts']],
   ['test/native/release/*', ['native/release/*']],

@@ -171,6 +171,7 @@ export function fakeRecord(origin: NodeId, name: string, index: number): NodeRec
     awarded: [],
     draining: false,
     software: '0.1.0',
+    lists: [],
   }
 }
 

@@ -5,6 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
+import { crc32 } from 'node:zlib'
 import { toPeerInfo } from '../../src/api/status-response.ts'
 import { buildJoinInvitation, replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
@@ -88,19 +89,27 @@ describe('an invitation', () => {
     assert.throws(() => allowedAfter('--allow-from', 'none,10.9.0.0/24'), /both none and another/)
   })
 
-  it('carries the default of allowFrom in a form that earlier versions overlook', () => {
-    const fieldsIn = (made: UpCommandPlan) => {
+  it('carries the default of allowFrom as a plain field, also after a second up', () => {
+    const allowFromIn = (made: UpCommandPlan) => {
       const body = buildJoinInvitation(made, ['10.0.1.70'], []).replace(/^.*:|.{8}$/g, '')
-      return Object.keys(JSON.parse(Buffer.from(body, 'base64url').toString()))
+      return JSON.parse(Buffer.from(body, 'base64url').toString()).allowFrom
     }
-    assert.ok(fieldsIn(plan({ args: ['--allow-from', 'none'] })).includes('allowFrom'))
-    const ofOpenCluster = fieldsIn(plan({ args: ['--allow-from', 'any'] }))
-    assert.ok(!ofOpenCluster.includes('allowFrom'))
-    assert.deepEqual(fieldsIn(applied()), ofOpenCluster)
+    assert.equal(allowFromIn(plan({ args: ['--allow-from', 'any'] })), undefined)
+    assert.deepEqual(allowFromIn(applied()), ['none'])
     const again = plan()
     assert.equal(again.filesToCreate.size, 0)
-    assert.deepEqual(fieldsIn(again), ofOpenCluster)
-    assert.ok(again.isClosedByDefault)
+    assert.deepEqual(allowFromIn(again), ['none'])
+  })
+
+  it('of 0.5.0 says allowFrom none by a line feed after its JSON', () => {
+    const allowFromIn = (json: string) => {
+      const body = Buffer.from(json).toString('base64url')
+      const text = `starling-invitation:${body}${crc32(body).toString(16).padStart(8, '0')}`
+      const parsed = parseInvitation(settingsSchema, text)
+      return typeof parsed === 'string' ? assert.fail(parsed) : parsed.get('allowFrom')
+    }
+    assert.deepEqual(allowFromIn('{"seed":["10.0.1.70"]}\n'), ['none'])
+    assert.equal(allowFromIn('{"seed":["10.0.1.70"]}'), undefined)
   })
 
   it('of an existing cluster leaves the containers open, and so does a seed or a second up', () => {

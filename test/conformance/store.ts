@@ -239,6 +239,7 @@ export function makeSignedRecord(keys: KeyPair, incarnation: number): SignedEntr
     awarded: [],
     draining: false,
     software: 'starling/test',
+    lists: [],
   })
 }
 

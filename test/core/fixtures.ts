@@ -4,7 +4,14 @@ import assert from 'node:assert/strict'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+import {
+  emptyPagedList,
+  keyOfLine,
+  replaceAllLinesOfList,
+  splitPageIntoLines,
+} from '../../src/core/lists/pages.ts'
 import type {
+  ContainerListHeader,
   NodeId,
   NodeRecord,
   RecordOrTombstone,
@@ -124,8 +131,20 @@ export const makeRecord = (node: NodeFixture, overrides: Partial<NodeRecord> = {
   awarded: [],
   draining: false,
   software: 'test',
+  lists: [],
   ...overrides,
 })
+
+/** Describes a list whose lines all travel in the record. `previous` has the lines that the receiver knows. */
+export function makeListHeader(name: string, text: string, previous = ''): ContainerListHeader {
+  const { root } = replaceAllLinesOfList(emptyPagedList, splitPageIntoLines(text), truncatedSha256)
+  return {
+    name,
+    root,
+    added: text,
+    removed: splitPageIntoLines(previous).map(keyOfLine).join('\n'),
+  }
+}
 
 /**
  * Returns a tombstone for `record`. It says that `author` evicted the node or, without `author`, that the node left by

@@ -2,38 +2,23 @@
 
 import assert from 'node:assert/strict'
 import { runShellCommand, until } from './lab.ts'
-import { dualStackPoolFlags, type HostWithContainer } from './pair.ts'
+import type { HostWithContainer } from './pair.ts'
 
 /** Only a part of the second LAN is announced. */
 const announced = ['10.81.0.0/24', '10.82.0.0/25', 'fd00:81::/64']
 
-/**
- * Asserts that `near` prefers a new interface to its routes to `far`, also after it has taken them over from version
- * 0.3.0. `options` are the further flags of the agent of `near`.
- */
-export async function assertConnectedNetworksWin(
-  [near, far]: readonly [HostWithContainer, HostWithContainer],
-  options: readonly string[] = [],
-): Promise<void> {
+/** Asserts that `near` prefers a new interface to its routes to `far`. */
+export async function assertConnectedNetworksWin([near, far]: readonly [
+  HostWithContainer,
+  HostWithContainer,
+]): Promise<void> {
   const { host } = near
   const routes = () => runShellCommand(host, 'ip route show proto 83; ip -6 route show proto 83')
   for (const prefix of announced) await far.host.cli('announce', prefix)
-  const current = await until('the LANs are routed', async () => {
-    const text = await routes()
-    return text.trim().split('\n').length === 2 + announced.length && text
-  })
-  await host.stopAgent('SIGKILL')
-  // Version 0.3.0 wrote the same routes with the scope `link` and the default metric.
-  for (const line of (await host.ip('route show proto 83')).trim().split('\n')) {
-    const [prefix] = line.split(' ')
-    const old = line.replace(/ (metric \d+|scope link|tos 0)/g, '')
-    await runShellCommand(host, `ip route del ${prefix}; ip route add ${old} proto 83 scope link`)
-  }
-  const stopPinging = await near.container.startPinging(far.container, 5)
-  await host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags, ...options])
-  await until('the routes are replaced', async () => (await routes()) === current)
-  const { sent, received } = await stopPinging()
-  assert.equal(received, sent)
+  await until(
+    'the LANs are routed',
+    async () => (await routes()).trim().split('\n').length === 2 + announced.length,
+  )
 
   host.signalAgent('SIGSTOP')
   await runShellCommand(host, 'ip link add lan0 up type veth peer name lan1; ip link set lan1 up')

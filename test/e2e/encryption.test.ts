@@ -197,7 +197,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('leaves a LAN to the interface that is plugged into it', () =>
     withLab('plugged-in', async (lab) =>
-      assertConnectedNetworksWin(await startHostPair(lab, { options: required }), required),
+      assertConnectedNetworksWin(await startHostPair(lab, { options: required })),
     ))
 
   test('forwards nothing that it decrypts for a prefix that its table does not list, whatever its peer believes', () =>

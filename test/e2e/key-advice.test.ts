@@ -1,27 +1,21 @@
 /** Gets real hosts stuck in changes of the key, and runs the commands that starling then advises. */
 
 import assert from 'node:assert/strict'
-import { appendFile, copyFile, readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { appendFile, readFile, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
-import { buildEarlierVersion, commitOfVersion030 } from '../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { runAllowingFailure } from '../../simulations/lab/programs.ts'
-import { backUp, keyFileOf, rotateKey, settingsFileOf, writeSettings } from './backups.ts'
+import { keyFileOf, rotateKey, settingsFileOf, writeSettings } from './backups.ts'
 import {
   fetchPeerNames,
   fetchProblems,
   isHealthy,
-  routeDestinations,
   statusOf,
-  subnetOf,
   until,
   waitUntilReady,
   withLab,
 } from './lab.ts'
 
-const start = (host: LabHost, program?: string) =>
-  host.startAgent(['--config', settingsFileOf(host)], program)
+const start = (host: LabHost) => host.startAgent(['--config', settingsFileOf(host)])
 
 /** Returns the flags of the `starling key rotate` command that a message advises. */
 const advisedFlags = (message: string): string[] =>
@@ -118,47 +112,4 @@ test('an invitation does not undo a lock-out', () =>
     // The invitation now has the line of the finished rotation.
     assert.equal((await up(c, '--join', await invite(a))).stderr, '')
     await until('the host is back', async () => !(await a.cli('key')).stdout.includes(`${c.name} `))
-  }))
-
-test('the advice removes a locked-out host that 0.3.0 has restored', (t) =>
-  withLab('records-differ', async (lab) => {
-    const released = await buildEarlierVersion(commitOfVersion030)
-    if (!released) return t.skip('the released version is not in the history of this clone')
-    const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
-    const [a, old, stolen] = hosts as [LabHost, LabHost, LabHost]
-    const runOldCommand = (...args: string[]) =>
-      runAllowingFailure([process.execPath, released, ...args, '--socket', old.socket])
-    for (const host of hosts) {
-      await writeSettings(host, a)
-      await start(host, host === old ? released : undefined)
-    }
-    await waitUntilReady(hosts)
-    const stolenSubnet = await subnetOf(stolen)
-    await until('the released agent has stored all nodes', async () => {
-      const known = await readFile(join(old.directory, 'state/known'), 'latin1').catch(() => '')
-      return known.includes(stolenSubnet)
-    })
-    await old.stopAgent()
-    const restore = await backUp(old)
-    await start(old, released)
-    await runOldCommand('key', 'switch', await rotateKey([a], '--without', stolen.name))
-    await assertOnlyMembers([a, old])
-
-    await old.stopAgent()
-    await restore('state', 'settings')
-    await copyFile(keyFileOf(a), keyFileOf(old))
-    await start(old, released)
-    await until(
-      'the difference is reported',
-      async () => (await fetchProblems(a)).has('records-differ'),
-      200_000,
-    )
-    assert.deepEqual(await fetchPeerNames(a), [a.name, old.name])
-    assert.ok((await routeDestinations(old)).includes(stolenSubnet))
-
-    const { stdout, stderr } = await runOldCommand('key', 'rotate', '--without', stolen.name)
-    const word = /starling-key:\S+/.exec(stdout)?.[0] ?? assert.fail(stderr)
-    assert.equal((await a.cli('key', 'switch', word)).stderr, '')
-    await assertOnlyMembers([a, old])
-    assert.ok(!(await routeDestinations(old)).includes(stolenSubnet))
   }))

@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  lastReleaseWithoutForwardTable,
   latestReleaseCommit,
 } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
@@ -176,32 +175,28 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
     )
   }))
 
-test("an upgrade replaces the last release's rules without losing a packet", (t) =>
+test('an upgrade from the latest release loses no packet behind a firewall', (t) =>
   withLab('admitted-upgrade', async (lab) => {
-    const released = await buildEarlierVersion(lastReleaseWithoutForwardTable)
-    if (!released) return t.skip('the release is not in the history of this clone')
-    const [near, far] = await startHostPair(lab, { lan: 1 })
+    const program = await buildEarlierVersion(latestReleaseCommit)
+    if (!program) return t.skip('the release is not in the history of this clone')
+    const options = ['--open-forward', '--allow-from', 'none']
+    const [near, far] = await startHostPair(lab, { lan: 1, options, program })
     const { host } = near
-    const restart = async (program?: string) => {
-      await host.stopAgent()
-      await host.startAgent([...dualStackPoolFlags, '--open-forward'], program)
-    }
-    const hasOldRules = async () =>
-      /starling-docker|comment|saddr (\{ )?10\.1\.0\.72/.test(
-        await runShellCommand(host, 'nft list ruleset'),
-      )
     await runShellCommand(
       host,
       `set -e; nft 'table inet own { chain c { type filter hook forward priority 0; policy drop; }; }'
       iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: near.at(4, 9), isUnprotected: false })}`,
     )
-    await restart(released)
-    await until('the release has opened', async () => (await hasOldRules()) && canPing(far, near))
-    const stop = await far.container.startPinging(near.container)
-    await restart()
-    await until('its rules are gone', async () => !(await hasOldRules()) && isHealthy(host))
-    const { sent, received } = await stop()
-    assert.equal(received, sent)
+    await until('the release has opened', async () => (await canPing(far, near)) && isHealthy(host))
+    const stops = [
+      await far.container.startPinging(near.container),
+      await near.container.startPinging(far.container),
+    ]
+    await host.stopAgent()
+    await host.startAgent([...dualStackPoolFlags, ...options])
+    await until('this version has taken over', () => isHealthy(host))
+    for (const { sent, received } of await Promise.all(stops.map((stop) => stop())))
+      assert.equal(received, sent)
 
     await runShellCommand(host, 'iptables -I DOCKER-USER -p tcp --dport 25 -j DROP')
     await until('status names a rule for one port', async () =>
@@ -211,40 +206,4 @@ test("an upgrade replaces the last release's rules without losing a packet", (t)
       (await host.cli('explain', far.at(4, 9), near.at(4, 9), '--port', port)).stdout
     assert.match(await explain('25'), /WRONG +.*the firewall drops it/s)
     assert.doesNotMatch(await explain('80'), /drops it|what the firewall does/)
-  }))
-
-test('connections survive an upgrade from the release that marks each packet, and a downgrade', (t) =>
-  withLab('admitted-marks', async (lab) => {
-    const released = await buildEarlierVersion(latestReleaseCommit)
-    if (!released) return t.skip('the release is not in the history of this clone')
-    const [near, far] = await startHostPair(lab, { lan: 1 })
-    const { host } = near
-    const restart = async (marking: RegExp, program?: string) => {
-      await host.stopAgent()
-      await host.startAgent(
-        [...dualStackPoolFlags, '--open-forward', '--allow-from', 'none'],
-        program,
-      )
-      await until(
-        `the rules have ${marking}`,
-        async () =>
-          marking.test(await runShellCommand(host, 'nft list ruleset')) && isHealthy(host),
-      )
-    }
-    await runShellCommand(
-      host,
-      `set -e; nft 'table inet own { chain c { type filter hook forward priority 0; policy drop; }; }'
-      iptables -A FORWARD -j REJECT; ${docker29WithIptables({ container: near.at(4, 9), isUnprotected: true })}`,
-    )
-    await restart(/chain unmark/, released)
-    await until('the release has opened', () => canPing(far, near))
-    const stops = [
-      await far.container.startPinging(near.container),
-      await near.container.startPinging(far.container),
-    ]
-    await restart(/ct mark set/)
-    await restart(/chain unmark/, released)
-    for (const { sent, received } of await Promise.all(stops.map((stop) => stop())))
-      assert.equal(received, sent)
-    assert.doesNotMatch(await runShellCommand(host, 'iptables -S'), /connmark/)
   }))

@@ -28,7 +28,12 @@ export const dualStackPoolFlags = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10
  */
 export async function startHostPair(
   lab: Lab,
-  { lan = 2, underlay = 4, options = [] as readonly string[] } = {},
+  {
+    lan = 2,
+    underlay = 4,
+    options = [] as readonly string[],
+    program = undefined as string | undefined,
+  } = {},
 ): Promise<[HostWithContainer, HostWithContainer]> {
   for (const each of new Set([1, lan])) await lab.addLan(each)
   const hosts = [await lab.addHost(), await lab.addHost()] as const
@@ -36,7 +41,7 @@ export async function startHostPair(
   for (const host of hosts) {
     await lab.moveToLan(host, host === hosts[0] ? 1 : lan)
     if (underlay === 6) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
-    await host.startAgent(['--seed', seed, ...dualStackPoolFlags, ...options])
+    await host.startAgent(['--seed', seed, ...dualStackPoolFlags, ...options], program)
   }
   await waitUntilReady(hosts)
   const near = await addContainerTo(hosts[0])

@@ -1,10 +1,13 @@
-/** Puts old keys and old states back on real hosts, in a cluster that still has 0.3.0. */
+/** Puts old keys and old states back on real hosts, in a cluster that still has the latest release. */
 
 import assert from 'node:assert/strict'
 import { copyFile, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { buildEarlierVersion, commitOfVersion030 } from '../../simulations/chaos/earlier-version.ts'
+import {
+  buildEarlierVersion,
+  latestReleaseCommit,
+} from '../../simulations/chaos/earlier-version.ts'
 import { labEnvironment, starlingExecutable } from '../../simulations/lab/agent-host.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
@@ -24,7 +27,7 @@ import {
 
 test('hosts that go back in time', (t) =>
   withLab('back-in-time', async (lab) => {
-    const released = await buildEarlierVersion(commitOfVersion030)
+    const released = await buildEarlierVersion(latestReleaseCommit)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [
       await lab.addHost(),

@@ -5,10 +5,8 @@ import { test } from 'node:test'
 import { strangersStatusRows } from '../../src/messages/status/strangers.ts'
 import type { StrangersInfo } from '../../src/wire/proto/starling.ts'
 
-const rowsOf = (strangers: Partial<StrangersInfo>, others: readonly string[] = []): string =>
+const rowsOf = (strangers: Partial<StrangersInfo>): string =>
   strangersStatusRows({
-    software: '0.5.0',
-    versions: ['0.5.0', ...others].map((software) => ({ software, nodes: 2 })),
     strangers: { allowFrom: ['none'], refused: [], unrouted: [], ...strangers },
   })
     .map(([, text]) => text)
@@ -36,9 +34,4 @@ test("without allowFrom, the command is firewalld's", () => {
 test('a machine that wants a router is named, with the sysctl of its family', () => {
   assert.match(rowsOf({ unrouted: ['10.8.0.2'] }), /10.8.0.2 .* net.ipv4.ip_forward=1/)
   assert.match(rowsOf({ unrouted: ['fd00::7'] }), /net.ipv6.conf.all.forwarding=1/)
-})
-
-test('hosts with an earlier version are named only in a closed cluster', () => {
-  assert.match(rowsOf({}, ['0.4.0', '0.2.0']), /4 hosts with an earlier version/)
-  assert.equal(rowsOf({ allowFrom: [] }, ['0.4.0']), '')
 })

@@ -1,9 +1,9 @@
 /** Tests that an old Node gets one clear line from the bundle, even if it cannot parse the rest. */
 
 import assert from 'node:assert/strict'
-import { execFile, spawnSync } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
-import { delimiter, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { transform } from 'esbuild'
 import { bundleInMemory } from '../../packaging/bundle.ts'
@@ -27,14 +27,6 @@ describe('starling on an older Node', () => {
       assert.equal(exitCode, 2)
     })
   }
-
-  it('says the same on each older Node of this machine', async () => {
-    for (const node of olderNodes()) {
-      const { exitCode, stderr } = await run(node, [program, 'status'])
-      assert.match(stderr, /^starling needs Node 24 or later; this is v[^\n]*\n$/, node)
-      assert.equal(exitCode, 2, node)
-    }
-  })
 
   it('loads nothing before that, and contains no newer syntax', async () => {
     const { outputs } = await bundleInMemory(project)
@@ -80,16 +72,6 @@ function pretending(version: string): string {
     Object.defineProperty(process, 'version', { value: 'v${version}' })
     Object.defineProperty(process, 'versions', { value: { ...process.versions, node: '${version}' } })`
   return `data:text/javascript,${encodeURIComponent(code)}`
-}
-
-function olderNodes(): string[] {
-  return (process.env.PATH ?? '')
-    .split(delimiter)
-    .map((directory) => join(directory, 'node'))
-    .filter((node) => {
-      const { stdout } = spawnSync(node, ['--version'], { encoding: 'utf8' })
-      return Number(/^v(\d+)/.exec(stdout ?? '')?.[1] ?? Number.POSITIVE_INFINITY) < 24
-    })
 }
 
 function run(

@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { test } from 'node:test'
-import { latestReleaseCommit } from '../../simulations/chaos/earlier-version.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { DockerHost, makePackages } from './docker-host.ts'
 import { eventually } from './machine.ts'
@@ -21,7 +20,7 @@ async function commandAfter(machine: DockerHost, row: RegExp): Promise<string> {
 
 test('status names what a new cluster closes or leaves open, with a command that helps', (t) =>
   withLab('closed-cluster', async (lab) => {
-    const packages = await makePackages(lab, latestReleaseCommit)
+    const packages = await makePackages(lab)
     const [own, released] = packages.map((path) => basename(path))
     await using machines = new AsyncDisposableStack()
     const addMachine = async () => {
@@ -40,22 +39,32 @@ test('status names what a new cluster closes or leaves open, with a command that
     const printed = await h1.sh(`dpkg -i ${own}; starling up --pool ${pool} --dns-resolver none`)
 
     const skip = !released && 'the released version is not in the history of this clone'
-    await t.test('a host that joins with the latest release', { skip }, async () => {
-      const h2 = await addMachine()
-      const join = /starling up --join .*/.exec(printed)?.[0]
-      await h2.sh(`dpkg -i ${released}; ${join} --dns-resolver none`)
-      const { gateway } = JSON.parse(await eventually(h2, 'starling status --json')).claims[0]
-      const container = gateway.replace(/1$/, '9')
-      await h2.host.addContainer(`${container}/22`, gateway)
+    /** Joins a new host with the line that `up` has printed, and expects it to admit only the cluster. */
+    const assertJoinsClosed = async (
+      deb: string | undefined,
+      founder: DockerHost,
+      output: string,
+    ) => {
+      const joiner = await addMachine()
+      const join = /starling up --join .*/.exec(output)?.[0]
+      await joiner.sh(`dpkg -i ${deb}; ${join} --dns-resolver none`)
+      const { claims, strangers } = JSON.parse(await eventually(joiner, 'starling status --json'))
+      assert.deepEqual(strangers.allowFrom, ['none'])
+      const container = claims[0].gateway.replace(/1$/, '9')
+      await joiner.host.addContainer(`${container}/22`, claims[0].gateway)
       const stranger = await lab.addHost()
-      await stranger.ip(`route add ${pool} via ${h2.host.address}`)
-      await until('the stranger gets in', () => canPingAddress(stranger, container))
-
-      const command = await commandAfter(h1, /earlier\s+version/)
-      await h2.sh(`dpkg -i ${own}; ${command}`)
-      await until('the cluster gets in', () => canPingAddress(h1.host, container))
+      await stranger.ip(`route add ${pool} via ${joiner.host.address}`)
+      await until('the cluster gets in', () => canPingAddress(founder.host, container))
       assert.equal(await canPingAddress(stranger, container), false)
-    })
+      await joiner.sh('starling set allowFrom=any')
+      await until('the stranger gets in once it may', () => canPingAddress(stranger, container))
+      await joiner.sh('starling leave --force')
+      await joiner.powerOff()
+    }
+
+    await t.test('the latest release takes an invitation of this version', { skip }, () =>
+      assertJoinsClosed(released, h1, printed),
+    )
 
     await t.test('a host that becomes a router later', async () => {
       const { neighbour } = await addNeighbouringHosts(lab, h1.host)
@@ -66,5 +75,14 @@ test('status names what a new cluster closes or leaves open, with a command that
       await h1.boot()
       await eventually(h1, 'starling status')
       assert.equal(await isRouted(), true)
+    })
+
+    await t.test('this version takes an invitation of the latest release', { skip }, async () => {
+      await h1.powerOff()
+      const founder = await addMachine()
+      const output = await founder.sh(
+        `dpkg -i ${released}; starling up --pool ${pool} --dns-resolver none`,
+      )
+      await assertJoinsClosed(own, founder, output)
     })
   }))

@@ -1,12 +1,15 @@
 /** Boots a Debian system on a test host, with systemd, Debian's Docker package and usually a firewall. */
 
 import assert from 'node:assert/strict'
-import { cp, mkdir, writeFile } from 'node:fs/promises'
+import { cp, mkdir, rename, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { makeDeb } from '../../packaging/debian.ts'
 import { debianTesting } from '../../setup/debian-testing.ts'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
-import { checkOutEarlierVersion } from '../../simulations/chaos/earlier-version.ts'
+import {
+  checkOutEarlierVersion,
+  latestReleaseCommit,
+} from '../../simulations/chaos/earlier-version.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/lab.ts'
@@ -67,23 +70,38 @@ export const packageOptions = {
 } as const
 
 /** Builds the package and the stand-in for images, which most tests copy to their hosts. */
-export async function makePackageAndImage({ directory }: Lab): Promise<string[]> {
-  await mkdir(directory, { recursive: true })
-  return Promise.all([
-    makeDeb({ ...packageOptions, project: projectRoot, destination: directory }),
-    saveStubImage(directory),
-  ])
+export async function makePackageAndImage(lab: Lab): Promise<string[]> {
+  await mkdir(lab.directory, { recursive: true })
+  return Promise.all([makeOwnPackage(lab), saveStubImage(lab.directory)])
 }
 
-/** Builds the package of this version, and that of a release if this clone has its commit. */
-export async function makePackages({ directory }: Lab, commit: string): Promise<string[]> {
+/** Builds the package of this version, and `released.deb` if this clone has the release's commit. */
+export async function makePackages(lab: Lab): Promise<string[]> {
+  const own = await makeOwnPackage(lab)
+  const released = await makeReleasedPackage(lab)
+  return released ? [own, released] : [own]
+}
+
+export async function makeOwnPackage({ directory }: Lab): Promise<string> {
   await mkdir(directory, { recursive: true })
-  const options = { ...packageOptions, destination: directory }
-  const own = await makeDeb({ ...options, project: projectRoot })
-  const sources = await checkOutEarlierVersion(commit)
-  if (!sources) return [own]
-  const released: { makeDeb: typeof makeDeb } = await import(join(sources, 'packaging/debian.ts'))
-  return [own, await released.makeDeb({ ...options, project: sources })]
+  return makeDeb({ ...packageOptions, project: projectRoot, destination: directory })
+}
+
+/** Builds `released.deb`. Until the next release, its usual name is that of this version's package. */
+export async function makeReleasedPackage(
+  { directory }: Lab,
+  commit = latestReleaseCommit,
+): Promise<string | undefined> {
+  const project = await checkOutEarlierVersion(commit)
+  if (!project) return undefined
+  const destination = join(directory, 'released')
+  await mkdir(destination, { recursive: true })
+  const builder: { makeDeb: typeof makeDeb } = await import(join(project, 'packaging/debian.ts'))
+  await rename(
+    await builder.makeDeb({ ...packageOptions, project, destination }),
+    `${destination}.deb`,
+  )
+  return `${destination}.deb`
 }
 
 export class DockerHost extends MachineWithShell {

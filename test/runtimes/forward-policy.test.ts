@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { lastReleaseWithOpenForwarding } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
@@ -46,7 +45,7 @@ const rules = 'iptables -S; iptables -t nat -S; ip6tables -S'
 
 test('a host with Docker routes for strangers only as it would without starling', (t) =>
   withLab('neighbourhood', async (lab) => {
-    const packages = await makePackages(lab, lastReleaseWithOpenForwarding)
+    const packages = await makePackages(lab)
     const files = [...packages, '/usr/bin/busybox']
     const h1 = await DockerHost.createOn(await lab.addHost(), files, 'Docker 20.10')
     await using _host = { [Symbol.asyncDispose]: () => h1.remove() }
@@ -174,15 +173,15 @@ test('a host with Docker routes for strangers only as it would without starling'
     })
 
     await t.test(
-      'after an upgrade from 0.2.0 without openForward, which loses no packet',
+      'after an upgrade from the latest release without openForward, which loses no packet',
       async (t) => {
-        if (packages.length < 2) return t.skip('0.2.0 is not in the history of this clone')
-        await h1.sh(`dpkg -i starling_0.2.0_amd64.deb
+        if (packages.length < 2) return t.skip('the release is not in the history of this clone')
+        await h1.sh(`dpkg -i released.deb
         printf '%s\\n' STARLING_SEED=${h2.address} STARLING_OPEN_FORWARD=false >> /etc/default/starling
         systemctl enable starling`)
         await reboot()
         await eventually(h1, 'starling docker network starling')
-        await until('0.2.0 has opened the host', isOpen)
+        await assertClosed(ofH2)
         await assertClusterWorks()
         const plant = new Container('plant', office.namespace, addressesBehindHost.plant)
         await plant.start()
@@ -231,7 +230,6 @@ test('a host with Docker routes for strangers only as it would without starling'
       await h1.write('/etc/sysctl.d/99-router.conf', settings)
       await h1.sh('systemctl enable starling')
       await reboot()
-      await h1.sh('starling limit-forwarding after-upgrade')
       await until('it routes', isOpen)
     })
 

@@ -101,6 +101,7 @@ const record = (origin: NodeId, claims: readonly SubnetClaim[]): NodeRecord => (
   awarded: [],
   draining: false,
   software: 'test',
+  lists: [],
 })
 
 const hopOf = (origin: string) =>

@@ -7,6 +7,7 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { toClusterHealthResponse } from '../../src/api/cluster-health.ts'
+import { queryRateLimit } from '../../src/core/gossip/survey-budget.ts'
 import { crashAndRestart, testWithEncryptedCluster as storyBehindNat } from './encrypted-cluster.ts'
 
 /** `NODES=256` measures a larger cluster, in minutes. */
@@ -74,17 +75,9 @@ story(
   },
 )
 
-story('a host that has just fallen silent, or is too old, is unknown', 4, (cluster) => {
-  const old = cluster.host(2)
-  crashAndRestart(cluster, old, () => {
-    const healthCodec = { ...old.config.healthCodec, sign: () => new Uint8Array() }
-    old.configOverrides = { software: '0.2.0', healthCodec }
-  })
-  cluster.monitor.runUnmeasured(10_000)
-  assert.ok(survey(cluster, cluster.host(0)).tookMs < 100, 'nobody waits for an old agent')
+story('a host that has just fallen silent is unknown', 4, (cluster) => {
   cluster.host(3).freeze()
   assert.deepEqual(survey(cluster, cluster.host(0)).unwell, [
-    'host-002 unknown: its version cannot report its health',
     'host-003 unknown: it did not answer in time',
   ])
 })
@@ -158,8 +151,13 @@ story(
 )
 
 story('beyond the limit, no healthy host is called unknown', large, (cluster) => {
-  for (const reply of surveyOnAllHosts(cluster))
-    assert.ok(reply.ok ? toClusterHealthResponse(reply.health ?? []).well : reply.code === 'busy')
+  const replies = surveyOnAllHosts(cluster)
+  const outcomes = replies.map((reply) =>
+    reply.ok ? toClusterHealthResponse(reply.health ?? []).well : reply.code,
+  )
+  const answered = outcomes.filter((each) => each !== 'busy')
+  assert.deepEqual([...new Set(answered)], [true])
+  assert.ok(answered.length >= queryRateLimit.perMinute, `${answered.length} answers`)
 })
 
 storyBehindNat(

@@ -100,10 +100,6 @@ const anyOptionalFields: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       publicAddresses: nextHops,
       alternates: fc.array(anyAddress, { maxLength: recordLimits.alternates }),
     }),
-    extensions: fc.uniqueArray(fc.tuple(fc.constantFrom('names', 'members', 'pods'), fc.string()), {
-      minLength: 1,
-      selector: ([name]) => name,
-    }),
     lists: fc.uniqueArray(
       plainObjectArbitrary({ name, root: name, added: fc.string(), removed: fc.string() }),
       { maxLength: 3, selector: (head) => head.name },
@@ -179,6 +175,7 @@ const anyBaseRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord>
       ),
       draining: fc.boolean(),
       software: name,
+      lists: fc.constant([]),
     }),
   )
 

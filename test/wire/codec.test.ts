@@ -6,9 +6,7 @@ import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type RecordOrTombstone,
-  readLegacyContainerList,
   recordLimits,
-  recordUnlessTombstone,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/vocabulary/sync-message.ts'
@@ -147,26 +145,6 @@ describe('an entry', () => {
       packSignedEntryWithTtl({ entry: decoded.value, remainMs: 5 }),
     )
     assert.deepEqual(carried?.entry.envelope, envelope)
-  })
-
-  it('is accepted with an extension that is too long or no text, which then counts as absent', () => {
-    const field = { name: 'names', bytesMax: 100 }
-    const read = (names: unknown) => {
-      const decoded = decodeAndVerifyEntry(altered(makeRecord(author), { names }))
-      assert.ok(decoded.ok)
-      return readLegacyContainerList(recordUnlessTombstone(decoded.value), field)
-    }
-    assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
-    for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)
-  })
-
-  it('reads a bounded number of extensions', () => {
-    const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
-    const decoded = decodeAndVerifyEntry(altered(makeRecord(author), Object.fromEntries(many)))
-    assert.deepEqual(
-      decoded.ok && recordUnlessTombstone(decoded.value)?.extensions,
-      many.slice(0, recordLimits.extensions),
-    )
   })
 
   it('keeps what a newer version appends to a claim', () => {

@@ -5,11 +5,7 @@ import type {
   FirewallSurveyRequest,
   ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
-import {
-  type ForwardTableState,
-  formerDockerTable,
-  forwardTable,
-} from '../../core/kernel/tables/forward.ts'
+import { type ForwardTableState, forwardTable } from '../../core/kernel/tables/forward.ts'
 import {
   isInterfaceNameUsableInRules,
   type NftTableDefinition,
@@ -100,19 +96,17 @@ export function createFirewall({
     },
   })
   const tableWriter = createTableWriter(name, ownTables, managedTables)
-  /** The tables that are known to be absent. An earlier run may have left the others behind. */
-  const absentTables = new Set<NftTableDefinition>()
+  /** False at first, because an earlier run may have left the table behind. */
+  let isForwardTableAbsent = false
   let forwardState: ForwardTableState | undefined
   const writeForwardTable = async (state: ForwardTableState | undefined) => {
     forwardState = state
-    if (state) absentTables.delete(forwardTable)
+    if (state) isForwardTableAbsent = false
     else await tableWriter.release(forwardTable)
     const outcome =
       state && (await tableWriter.reconcile(forwardTable, forwardTable.contents(state)))
-    for (const table of state ? [formerDockerTable] : [formerDockerTable, forwardTable]) {
-      if (!absentTables.has(table)) await removeTable(name, table, write)
-      absentTables.add(table)
-    }
+    if (!state && !isForwardTableAbsent) await removeTable(name, forwardTable, write)
+    isForwardTableAbsent = !state
     tables = { ...tables, forward: state }
     return outcome
   }
@@ -147,7 +141,7 @@ export function createFirewall({
     // Also watch for changes to any table with our name. Restoring a saved rule set can bring back a table that we
     // have deleted.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
-    if (others.some(isOurs)) absentTables.clear()
+    if (others.some(isOurs)) isForwardTableAbsent = false
     isSwept &&= others.length === 0
     if (isSurveyed || others.some((change) => isOurs(change) || forwardRules.isAffectedBy(change)))
       changed()
@@ -194,7 +188,7 @@ export function createFirewall({
       writtenResources.has(resource) ||
       (table ? leftovers.hasTable(table) : leftovers.mayHaveForwardRules)
     if (table) await tableWriter.release(table)
-    else absentTables.clear()
+    else isForwardTableAbsent = false
     if (isThere) await (table ? removeTable(name, table, write) : forwardRules.remove())
     writtenResources.delete(resource)
     await stopIfIdle()
@@ -268,8 +262,6 @@ export function createFirewall({
       isStopped = true
       schedulePrespawn()
       managedTables.stop()
-      if (!isDryRun && !isGuess)
-        await Promise.all([tableWriter.separate(), forwardRules.removeShortcuts()])
       await stopListening()
     },
   }

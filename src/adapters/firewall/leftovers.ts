@@ -1,7 +1,7 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
 import type { Family } from '../../core/ip/address.ts'
-import { formerDockerTable, forwardTable } from '../../core/kernel/tables/forward.ts'
+import { forwardTable } from '../../core/kernel/tables/forward.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   readSavedForwardingChange,
@@ -39,7 +39,7 @@ export async function findFirewallLeftovers(
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const mayHaveForwardRules =
     isInNftables ||
-    [forwardTable, formerDockerTable].some(hasTable) ||
+    hasTable(forwardTable) ||
     // Reading the rules of legacy iptables would be expensive, and few hosts have any.
     (await listLegacyIptablesTables()).includes('filter')
   const tables = ownTables.filter(hasTable)

@@ -17,8 +17,6 @@ export interface TableWriter {
   reconcile(table: NftTableDefinition, ...request: Parameters<Write>): Promise<TableWriteOutcome>
   /** Stops maintaining the table, so that the caller can remove it. */
   release(table: NftTableDefinition): Promise<void>
-  /** Gives each table its own rules back, because the next agent may be a version that rewrites them one by one. */
-  separate(): Promise<unknown>
 }
 
 export function createTableWriter(
@@ -43,7 +41,6 @@ export function createTableWriter(
       await pairs.get(table)?.release(roleOf(table))
       managed.forget(kernelTableNames(name, table))
     },
-    separate: () => Promise.allSettled([...new Set(pairs.values())].map((pair) => pair.separate())),
   }
 }
 
@@ -82,11 +79,11 @@ class TablePair {
 
   release(role: TableRole): Promise<void> {
     this.#contents[role] = undefined
-    return this.separate().finally(() => this.#restored.delete(role))
+    return this.#separate().finally(() => this.#restored.delete(role))
   }
 
   /** Rewrites each table with only its own rules. */
-  separate(): Promise<void> {
+  #separate(): Promise<void> {
     return this.#enqueue(async () => {
       if (!this.#isShared) return
       const { carrier, tenant } = this.#contents

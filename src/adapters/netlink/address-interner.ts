@@ -11,7 +11,7 @@ import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
 import type { RelevantRouteFilter } from './relevant-route-filter.ts'
 import { type DecodedRouteMessage, offsetsOfMultipathGateways } from './route-message.ts'
-import { encapsulationAttribute, routeScope, routeType } from './rtnetlink.ts'
+import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 
 /** The maximum size of an interning cache. A full cache is cleared. */
 const cacheSizeMax = 65_536
@@ -50,7 +50,6 @@ export class AddressInterner {
     if (facts.type === routeType.unreachable) return { type: 'unreachable' }
     const { gatewayOffset, oif, hasSimpleNextHop, type, mtu } = facts
     const limit = owned && mtu !== 0 && { mtu }
-    const scope = facts.scope === routeScope.link && ({ hasLinkScope: true } as const)
     if (hasSimpleNextHop && type === routeType.unicast && gatewayOffset !== 0 && oif !== 0) {
       const nextHop = this.address(facts.message.data, facts.family, gatewayOffset)
       return { type: 'via', nextHop, ifindex: oif, ...limit }
@@ -65,11 +64,11 @@ export class AddressInterner {
       // This route belongs to the agent and has no next hop, so it is either a WireGuard route or an on-link route.
       // Only WireGuard routes have an MTU (`limit`).
       return limit
-        ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu, ...scope }
+        ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu }
         : { type: 'on-link', ifindex: oif }
     }
     const tunnel = owned && type === routeType.unicast && this.#tunnel(facts)
-    if (tunnel) return { ...tunnel, ...limit, ...scope }
+    if (tunnel) return { ...tunnel, ...limit }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#describeTarget(facts) }
     if (!owned || !facts.multipathRange) return { type: 'other', ...other }
     const nextHops = offsetsOfMultipathGateways(facts).map((at) =>

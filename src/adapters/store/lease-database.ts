@@ -74,8 +74,7 @@ export class LeaseDatabase {
     try {
       if (!fileExists) createDatabaseFile(options)
       database = connect(file)
-      // If the file is empty, create the database again. Version 0.1 left an empty file if it was killed or ran out of
-      // disk space while creating the database.
+      // An empty file holds no lease, so the database is created again.
       if (!mustExist && isEmpty(database)) {
         database.close()
         database = undefined

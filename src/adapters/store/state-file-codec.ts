@@ -189,8 +189,7 @@ function decodeKeyLineage(value: unknown): KeyLineage {
 const expectShortString = (value: unknown): string => expectString(value, 64, 'a name')
 
 /**
- * Decodes the node's stored certificate and its other credentials (`papers`). Both fields are optional, because agent
- * versions without certificate support do not write them.
+ * Decodes the node's stored certificate and its other credentials (`papers`). Both fields are optional.
  */
 function decodeStoredCredentials({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array

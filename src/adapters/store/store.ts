@@ -8,6 +8,7 @@ import type { LockedOutNode } from '../../core/admission/keyring.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { StoredState } from '../../core/vocabulary/effect.ts'
+import { migrateListsInRecords } from '../../migrations/lists-in-records.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Store } from '../../ports/store.ts'
 import {
@@ -47,7 +48,9 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
     load: async () => {
       const stored = await readStoredState(directory, self)
       const lists = await readContainerLists(directory, self)
-      return { ...stored, ...(lists.length > 0 && { lists }) }
+      return migrateListsInRecords({ ...stored, ...(lists.length > 0 && { lists }) }, (own) =>
+        writeContainerLists(directory, self, own),
+      )
     },
     persistOwnState: (state) => own.replace(() => encodeFile('own', packOwnState(state))),
     persistKnownEntries: (entries) =>

@@ -9,7 +9,7 @@ import { hash } from 'node:crypto'
 import { mkdir, rm, rmdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { draftPathOf, replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
-import { readFormerFormats } from '../migrations/journal.ts'
+import { readFormerFormats } from '../../migrations/journal.ts'
 import { CommandError, readRootsFile, wrapWriteErrors } from '../session.ts'
 import { areaNames, fieldsByKind, type JournalEntry, keyOf } from './entry.ts'
 

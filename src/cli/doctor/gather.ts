@@ -32,7 +32,7 @@ import {
   type TcpProbeResult,
 } from '../../adapters/host/probe.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { isAllowFromSet } from '../../config/closed-by-default.ts'
+import { isAllowFromSet } from '../../config/allow-from.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'

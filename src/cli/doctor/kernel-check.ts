@@ -5,7 +5,7 @@ import type {
   KernelModules,
   ModuleAvailability,
 } from '../../adapters/doctor/modules.ts'
-import { isAllowFromSet } from '../../config/closed-by-default.ts'
+import { isAllowFromSet } from '../../config/allow-from.ts'
 import { stringifySetting } from '../../config/config.ts'
 import type { EffectiveSetting } from '../../config/source.ts'
 import { formatShortList } from '../../core/text/format-list.ts'

@@ -67,8 +67,6 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         { force: isStarlingBridgeName(config.bridge) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
-      // `unconfirmed` means that no peer acknowledged the departure. Use `||=`, because older agents always leave it
-      // false.
       isUnconfirmed ||= leaveResponse.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')

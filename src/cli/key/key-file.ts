@@ -4,7 +4,8 @@ import { rm } from 'node:fs/promises'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredLockOuts } from '../../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { formatKeyChanges, keyChangesFileOf, keyChangesFilesOf } from '../../config/key-changes.ts'
+import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
+import { historyBesideLinkOf } from '../../migrations/key-history.ts'
 import type { KeyHistory, KeyState } from '../../wire/key-history.ts'
 import { journalForSettings } from '../changes/host-changes.ts'
 import type { Journal } from '../changes/journal.ts'
@@ -78,8 +79,9 @@ export async function writeClusterKeyFile(
   if (changes.length > 0)
     await rewriteFile(journal, { path: keyChangesFileOf(path), contents, takesOver, like: path })
   await rewriteFile(journal, { path, contents: `${key}\n`, takesOver })
-  const [, besideLink] = keyChangesFilesOf(path)
-  if (changes.length > 0 && besideLink) await rm(besideLink, { force: true })
+  const besideLink = historyBesideLinkOf(path)
+  if (changes.length > 0 && besideLink !== keyChangesFileOf(path))
+    await rm(besideLink, { force: true })
 }
 
 export async function askAgentToReloadClusterKey(socket: string): Promise<void> {

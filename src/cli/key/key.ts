@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { isLegacyAgentVersion, type NodeId } from '../../core/records/record.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 import type { ProblemCode } from '../../core/vocabulary/note.ts'
 import {
@@ -253,11 +253,6 @@ async function writeAndActivateKey(
 }
 
 function reportPendingHosts(staying: readonly PeerInfo[], steps: StepReporter): void {
-  const others = staying.filter(({ self }) => !self)
-  const namesOf = (nodes: readonly PeerInfo[]) =>
-    formatShortList(nodes.map(({ name }) => name).sort())
-  if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
-  const old = others.filter(({ software }) => isLegacyAgentVersion(software))
-  if (old.length > 0)
-    steps.print('warning', `upgrade starling on ${namesOf(old)} before you run the line there`)
+  const others = staying.filter(({ self }) => !self).map(({ name }) => name)
+  if (others.length > 0) steps.print('cluster', `waits for ${formatShortList(others.sort())}`)
 }

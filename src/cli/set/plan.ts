@@ -1,7 +1,7 @@
 /** Computes the new settings file for `starling set`, and rejects changes that would keep the agent from starting. */
 
 import { readFile } from 'node:fs/promises'
-import { isAllowFromAny } from '../../config/closed-by-default.ts'
+import { isAllowFromAny } from '../../config/allow-from.ts'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
 import { decodeSettingsFile, parseSettingsFromYaml } from '../../config/file.ts'
 import { didYouMean, flagNameOf } from '../../config/names.ts'

@@ -3,7 +3,6 @@
  */
 
 import { resolveName } from '../../adapters/host/probe.ts'
-import { closedByDefaultFieldName } from '../../config/closed-by-default.ts'
 import { isExplicitlySet } from '../../config/config.ts'
 import {
   clusterWideSettingKeys,
@@ -45,15 +44,12 @@ export function buildJoinInvitation(
         unmaskedSettingValues(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, unmaskedSettingValues(plan, key)]))
-  if (plan.isClosedByDefault) values.set(closedByDefaultFieldName, [])
-  if (plan.isClosedByDefault || !plan.config.firewall?.allowFrom) values.delete('allowFrom')
   const { clusterKey = '', keyChanges, staged } = plan.config
   const { changes, line } = offerOfInvitation(
     { key: clusterKey, changes: keyChanges },
     status?.keyIds,
   )
-  // Tell the new host about the settings rollouts (`staged`) and key rotations that are still in progress. Omit
-  // finished changes, which the host does not need and which older versions of starling would reject.
+  // Tell the new host about the settings rollouts (`staged`) and key rotations that are still in progress.
   const pending = {
     staged: status?.staged ?? staged,
     [keyChangesFieldName]: formatKeyChanges(changes),

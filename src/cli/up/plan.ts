@@ -1,14 +1,10 @@
 /** Decides which settings `starling up` writes. Of the existing settings, it replaces only an outdated key. */
 
 import { randomBytes } from 'node:crypto'
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { readStoredLockOuts, readStoredPools } from '../../adapters/store/store.ts'
-import {
-  closedByDefaultComment,
-  closedByDefaultFieldName,
-  isAllowFromAny,
-} from '../../config/closed-by-default.ts'
+import { isAllowFromAny } from '../../config/allow-from.ts'
 import { type ConfigResult, isExplicitlySet, loadConfig } from '../../config/config.ts'
 import { hasUndersizedSubnets } from '../../config/derived.ts'
 import { type Environment, parseSettingsFromEnvironment } from '../../config/environment.ts'
@@ -70,8 +66,6 @@ export interface UpCommandPlan extends ServicePlan {
    * its existing settings.
    */
   readonly filesToCreate: ReadonlyMap<string, string>
-  /** True if `allowFrom` is `none` only because the cluster began with that. */
-  readonly isClosedByDefault: boolean
   /** Set if the host has missed rotations of the key, and takes the invitation's key. `config` has that key already. */
   readonly newerKey?: KeyHistory & { readonly file: string }
 }
@@ -85,7 +79,6 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
   const invitation = request.invitation && new Map(request.invitation)
   invitation?.delete(keyChangesFieldName)
   invitation?.delete(keyLineFieldName)
-  invitation?.delete(closedByDefaultFieldName)
   const essential = settingsThatHostsMustShare(schema)
   const env = normalizeEnvironment(request.env)
   const flags = parseSettingsFromFlags(schema, fillImpliedFlagValues(request), request.commandFlags)
@@ -129,16 +122,11 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
       newerKey,
       config: { ...kept.config, clusterKey: newerKey.key, keyChanges: newerKey.changes },
     }
-    const isClosedByDefault =
-      hasFile &&
-      kept.config.firewall?.allowFrom?.length === 0 &&
-      readFileSync(path, 'utf8').includes(closedByDefaultComment)
     const plan = {
       ...kept,
       ...update,
       path: hasFile ? path : undefined,
       filesToCreate: new Map(),
-      isClosedByDefault,
     }
     assertSettingsMatch(
       plan,
@@ -243,10 +231,9 @@ function planNewSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  const isClosedByDefault =
-    !isExplicitlySet(requestedConfig, 'allowFrom') &&
-    (invitation ? invitation.has(closedByDefaultFieldName) : !hasRun && seeds.length === 0)
-  if (isClosedByDefault) values.set('allowFrom', ['none'])
+  const isNewCluster = !invitation && !hasRun && seeds.length === 0
+  if (isNewCluster && !isExplicitlySet(requestedConfig, 'allowFrom'))
+    values.set('allowFrom', ['none'])
   if (isAllowFromAny('allowFrom', values.get('allowFrom'))) values.delete('allowFrom')
   // The default subnet size depends on the pool's size. Save it, so that widening the pool later does not change it.
   // But a tiny subnet size suggests a mistyped pool, and saving it would make the mistake permanent.
@@ -272,7 +259,7 @@ function planNewSettings(
   }
   filesToCreate.set(
     path,
-    `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${isClosedByDefault ? `${closedByDefaultComment}\n` : ''}${formatSettingsFile(schema, values)}`,
+    `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${formatSettingsFile(schema, values)}`,
   )
   const clashes = usedPrefixes.filter((each) =>
     loaded.config.pools.some(({ prefix }) => doesPoolOverlapUsedPrefix(prefix, each)),
@@ -285,7 +272,6 @@ function planNewSettings(
     warnings: [...loaded.warnings, ...warnings],
     path,
     filesToCreate,
-    isClosedByDefault,
   }
 }
 

@@ -1,6 +1,5 @@
 /** Verifies the outcome of `starling up`: that the agent runs with the planned settings, and that its network works. */
 
-import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { stringifySetting } from '../../config/config.ts'
@@ -16,7 +15,6 @@ import type { Service } from '../service.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
 import type { UpCommandPlan } from './plan.ts'
-import { unmaskedSettingValues } from './settings-conflicts.ts'
 
 /**
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
@@ -64,20 +62,10 @@ export function listDifferingKeys(
     .map(({ key }) => key)
 }
 
-/**
- * Whether the running agent's cluster key differs from the configured key. Older agents report no key id, so for them
- * this checks whether the key file changed after they started.
- */
-export function hasDifferentClusterKey(
-  plan: UpCommandPlan,
-  { keyIds, uptimeMs }: StatusResponse,
-): boolean {
-  const { clusterKey } = plan.config
-  if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyFromHex(clusterKey).id
-  return unmaskedSettingValues(plan, 'clusterKeyFile').some(
-    (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
-  )
-}
+export const hasDifferentClusterKey = (
+  { config: { clusterKey } }: UpCommandPlan,
+  { keyIds }: StatusResponse,
+): boolean => clusterKey !== undefined && keyIds[0] !== clusterKeyFromHex(clusterKey).id
 
 export interface PollingContext {
   readonly features: CliFeatures
@@ -155,8 +143,8 @@ export function isNetworkUp({
   if (!(convergence.converged || isOnePathEnough) || blockers.length > 0) return false
   // With no routes installed, containers on other hosts are unreachable, so only a single-node cluster counts as up.
   if (routes.installed === 0) return nodes === 1
-  // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
-  // accept an untested path, provided that the status lists no problems.
+  // The network counts as up if the path to at least one other node works. A host without a gateway answers no
+  // probes, so an untested path is accepted too, provided that the status lists no problems.
   return paths.works > 0 || (paths.untested > 0 && !problems.some(isFault))
 }
 

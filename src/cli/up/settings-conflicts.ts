@@ -1,6 +1,6 @@
 /** Finds the conflicts between the settings that `starling up` is given and those that a host or an invitation has. */
 
-import { isAllowFromAny } from '../../config/closed-by-default.ts'
+import { isAllowFromAny } from '../../config/allow-from.ts'
 import { stringifySetting } from '../../config/config.ts'
 import { pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { toDisplayValue } from '../../config/effective.ts'

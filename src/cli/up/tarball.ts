@@ -7,9 +7,7 @@ import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { draftPathOf, replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
-import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
-import type { CliFeatures } from '../feature.ts'
-import { limitForwarding } from '../limit-forwarding.ts'
+import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
 import { findUnitFilePath, reloadSystemdAndRestartService } from '../systemd.ts'
@@ -33,7 +31,7 @@ export const isTarballInstalled = (): boolean => existsSync(join(installRecordDi
  * Installs this build unless it is already installed. The `build` file, which names the installed build, is written
  * last. If the installation is interrupted, the next run therefore completes it.
  */
-export async function installTarball(steps: StepReporter, features: CliFeatures): Promise<void> {
+export async function installTarball(steps: StepReporter): Promise<void> {
   const build = await readFile(join(tarballRoot, 'system/build'), 'utf8')
   const installedBuild = await readTextIfPresent(join(installRecordDirectory, 'build'))
   if (installedBuild === build) return
@@ -42,10 +40,6 @@ export async function installTarball(steps: StepReporter, features: CliFeatures)
   const replaced = installedBuild ? `, in place of ${installedBuild.split(' ')[0]}` : ''
   const what = `starling ${build.split(' ')[0]} in ${installDirectory}${replaced}`
   await steps.perform('service', ['install', what], async () => {
-    if (installedBuild?.startsWith('0.2.'))
-      await limitForwarding('after-upgrade', { features }).catch((thrown) =>
-        warnings.push(errorMessageOf(thrown)),
-      )
     await wrapInstallErrors(async () => {
       await rm(join(installRecordDirectory, 'build'), { force: true })
       await installProgramFiles(files)

@@ -161,7 +161,7 @@ async function bringUp(
     from: undefined,
     to: plan,
     async writeSettings() {
-      if (isRunningFromTarball()) await installTarball(steps, options.features)
+      if (isRunningFromTarball()) await installTarball(steps)
       if (!isFirstRun) await service?.upgrade?.(plan, steps)
       isRunning = await isRunningWithPlannedSettings(plan, service)
       for (const takeOver of takeovers) await takeOver({ isFirstRun }, steps)
@@ -286,12 +286,8 @@ async function writeSettings(
     'firewall',
     `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opensForwarding)}`,
   )
-  if (!plan.isClosedByDefault) return
-  steps.print('firewall', 'allowFrom is none, so other machines reach only published ports')
-  steps.print(
-    'firewall',
-    'a host that joins with version 0.4.0 or earlier does not get that setting',
-  )
+  if (config.firewall?.allowFrom?.length === 0)
+    steps.print('firewall', 'allowFrom is none, so other machines reach only published ports')
 }
 
 async function waitForWorkingNetwork(

@@ -20,15 +20,13 @@ export interface NetworkDeclaration {
   readonly hasOwnDns?: true | undefined
   /** True if Docker resolves the container's names for the other containers of its host, even without the agent. */
   readonly hasLocalAliases?: true | undefined
-  /** True if the container has a search domain for its network and a closing one. Version 0.4.0 gave it one for its view. */
-  readonly hasNetworkDomain?: true | undefined
   /** True if a gateway priority keeps the default route on another network. Compose recreates a container that lacks it. */
   readonly hasGatewayPriority?: true | undefined
   /** The names of other projects' containers on its host, for which Docker gives this container no answer. */
   readonly maskedNames?: readonly string[] | undefined
   /** The container's MAC address on starling's network, if that is fixed. */
   readonly macAddress?: string | undefined
-  /** The same, from version 0.4.0. Its agent would trust the first bytes of this one to tell an internal service. */
+  /** The same, in a label that version 0.4.0 has written. A container's labels cannot be converted. */
   readonly mac?: string | undefined
   /** Differs for each host and image. A label counts as inherited if the image has the same value. */
   readonly salt?: string | undefined

@@ -21,7 +21,7 @@ export interface RotationStage {
   readonly enforced: readonly KeyRotationSpec[]
 }
 
-/** Which key this node had when it stored its records. `unknown` means no key, or an agent before 0.3.0. */
+/** Which key this node had when it stored its records. `unknown` means that its own record proves none. */
 export type KeyOfStoredRecords = 'accepted' | 'retired' | 'unknown'
 
 export class KeyAdmission {
@@ -65,15 +65,15 @@ export class KeyAdmission {
    * already, or has a connection to it.
    */
   admitsReceived(record: NodeRecord, { isMember }: { readonly isMember: boolean }): boolean {
-    // Agents before 0.3.0 prove no key. Hosts that change the key by hand prove one that we may not have yet.
-    return this.#admits(record, isMember || !record.keys || !this.isKeyFromRotation)
+    // Hosts that change the key by hand prove one that we may not have yet.
+    return this.#admits(record, isMember || !this.isKeyFromRotation)
   }
 
   /** True if a record may stay that this node has stored earlier, perhaps long ago and under another key. */
   admitsStored(record: NodeRecord, storedUnder: KeyOfStoredRecords): boolean {
     const isCurrent = storedUnder === 'accepted'
     if (this.isKeyFromRotation) return this.#admits(record, isCurrent && !record.keys)
-    // A host that is upgraded from an agent before 0.3.0, or that gets its first key, keeps its members.
+    // A host whose stored records prove no key, as when it gets its first one, keeps its members.
     return this.#admits(record, isCurrent || (storedUnder === 'unknown' && !record.keys))
   }
 

@@ -3,7 +3,9 @@
 import { formatPrefixOwner, validateAnnouncedPrefix } from '../claims/announced-prefix.ts'
 import type { ClusterState } from '../claims/cluster-state.ts'
 import { earliestValidTimestampMs } from '../claims/prefix-ownership.ts'
+import { isAgentOrHostDown } from '../liveness/failure-report-store.ts'
 import { toPathView } from '../paths/diagnosis.ts'
+import { isUnsupportedVersion } from '../records/previous-release.ts'
 import type { NodeId } from '../records/record.ts'
 import { type AgentContext, flattenProblems, type ProblemsByTopic } from '../step/agent-context.ts'
 import type { Problem } from '../vocabulary/note.ts'
@@ -155,6 +157,7 @@ function collectProblems(context: AgentContext, deps: AgentComponents): Problem[
     ...deps.rotation.problems(),
     ...deps.staged.problems(),
     ...deps.lists.problems(),
+    ...unsupportedPeers(deps),
     ...dataplane.router.states.problems,
     ...refusedAnnouncements(context, deps),
     ...leaks.problems(),
@@ -165,6 +168,16 @@ function collectProblems(context: AgentContext, deps: AgentComponents): Problem[
 function ownClockProblems({ config, startedAt }: AgentContext): Problem[] {
   const isSet = startedAt + config.wallOffsetMs >= earliestValidTimestampMs
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
+}
+
+/** A node that is down is reported as that, and its stored record may be older than what it will run. */
+function unsupportedPeers({ cluster, liveness }: AgentComponents): Problem[] {
+  const nodes = cluster.records
+    .records()
+    .filter(({ software }) => isUnsupportedVersion(software))
+    .filter(({ origin }) => !isAgentOrHostDown(liveness.stateOf(origin)))
+    .map(({ name }) => name)
+  return nodes.length > 0 ? [{ code: 'version-unsupported', nodes: nodes.sort() }] : []
 }
 
 function refusedAnnouncements(

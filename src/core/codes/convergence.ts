@@ -22,7 +22,7 @@ const adviceByLack = {
 export const convergenceEventDefinitions = {
   'records-differ': defineProblem<{ nodes: readonly string[] }>({
     meaning:
-      'This host and a peer cannot agree, because one of them refuses a record that the other has. An agent of version 0.3.0 that was restored from a backup can hold the record of a host that is locked out.',
+      'This host and a peer cannot agree, because one of them refuses a record that the other has.',
     examples: [{ nodes: [exampleNodeName] }],
     describe: ({ nodes }) =>
       warningMessage(

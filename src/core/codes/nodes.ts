@@ -1,5 +1,6 @@
 /** Event and problem codes about nodes: joining, connections, failures, and invalid records. */
 
+import { oldestSupportedVersion } from '../records/previous-release.ts'
 import type { NodeFailureState, NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/format-list.ts'
 import {
@@ -340,6 +341,17 @@ export const nodeEventDefinitions = {
             `what this host knows about the containers of ${formatShortList(nodes)} is out of date, because the lists of all nodes exceed 256 MB`,
             'evict nodes that are not yours (starling peers), or split the cluster',
           ),
+    check: '`starling status --cluster`',
+  }),
+  'version-unsupported': defineProblem<{ nodes: readonly string[] }>({
+    meaning:
+      'These nodes run a version with which this one cannot share a cluster. Names, isolation, services and changes of the key may not work between them and this host.',
+    examples: [{ nodes: [secondExampleNodeName] }],
+    describe: ({ nodes }) =>
+      warningMessage(
+        `starling is older than ${oldestSupportedVersion} on ${formatShortList(nodes)}, so names, isolation and services may fail`,
+        'stop the agent there, upgrade starling with the steps in its changelog, and start the agent',
+      ),
     check: '`starling status --cluster`',
   }),
   'eviction-pending': defineProblem<{

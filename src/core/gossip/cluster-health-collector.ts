@@ -8,7 +8,7 @@
 
 import type { LivenessTracker } from '../liveness/liveness-tracker.ts'
 import type { ConnectedPeers } from '../records/connected-peers.ts'
-import { isLegacyAgentVersion, type NodeId, type NodeRecord } from '../records/record.ts'
+import type { NodeId, NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -212,10 +212,9 @@ export class ClusterHealthCollector {
     return { ok: true, message: 'asked all nodes', health }
   }
 
-  #whyNoReport({ origin, software }: NodeRecord): ReasonForMissingHealthReport {
+  #whyNoReport({ origin }: NodeRecord): ReasonForMissingHealthReport {
     const state = this.#deps.liveness.stateOf(origin)
-    if (state !== 'alive' && state !== 'suspect') return state
-    return isLegacyAgentVersion(software) ? 'too-old' : 'no-answer'
+    return state === 'alive' || state === 'suspect' ? 'no-answer' : state
   }
 
   #flood(id: string, upstream: NodeId | undefined): HealthQuery {

@@ -98,7 +98,6 @@ export function isSameRouteTarget(a: RouteTarget, b: RouteTarget): boolean {
         b.type === 'tunnel' &&
         a.ifindex === b.ifindex &&
         a.mtu === b.mtu &&
-        a.hasLinkScope === b.hasLinkScope &&
         [a.near, a.far, a.source].every(
           (address, place) => address?.text === [b.near, b.far, b.source][place]?.text,
         )

@@ -13,9 +13,6 @@ export interface RouteKey {
 /**
  * Where a route sends its packets. If `mtu` is set, it is written as `mtu lock`, so that the kernel applies it to
  * forwarded packets too.
- *
- * `hasLinkScope` marks a route from an agent up to version 0.3.0. The route works, but is replaced, because the kernel
- * would take its prefix for a connected network when it resolves a gateway.
  */
 export type RouteTarget =
   | {
@@ -37,7 +34,6 @@ export type RouteTarget =
       readonly ifindex: number
       readonly source: Address | undefined
       readonly mtu?: number
-      readonly hasLinkScope?: true
     }
   /** Packets go into the WireGuard device, which selects the peer by their destination address. */
   | {
@@ -45,7 +41,6 @@ export type RouteTarget =
       readonly ifindex: number
       readonly source: Address | undefined
       readonly mtu: number
-      readonly hasLinkScope?: true
     }
   /**
    * Packets are delivered directly on the link, without a next hop. Used only for our own routes: other programs'

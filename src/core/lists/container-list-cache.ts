@@ -9,21 +9,19 @@
 
 import {
   type ContainerListHeader,
+  findContainerListHeader,
   type NodeId,
-  type NodeRecord,
-  readLegacyContainerList,
+  withoutRecentChanges,
 } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import type { Millis } from '../step/rng.ts'
 import { TokenBucket } from '../step/token-bucket.ts'
-import { type ContainerListDefinition, withoutRecentChanges } from './list-definition.ts'
 import {
   applyLineDiff,
   type ContainerListPage,
   emptyPagedList,
   type PagedList,
-  replaceAllLinesOfList,
   replacePages,
   sizeOfChangedPages,
   splitPageIntoLines,
@@ -51,15 +49,6 @@ const changeRateLimit = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 const chargedFractionMin = 1 / 16
 const draftsMax = 32
 
-export interface CachedContainerList {
-  readonly list: PagedList
-  /**
-   * The string that `list` was parsed from, if it arrived in the legacy format. That format embeds the whole list in
-   * the node's record, for older agents.
-   */
-  readonly legacyString?: string
-}
-
 export interface PendingListFetch {
   readonly node: NodeId
   readonly name: string
@@ -76,7 +65,7 @@ export interface PendingListFetch {
 }
 
 interface NodeLists {
-  readonly replicas: Map<string, CachedContainerList>
+  readonly replicas: Map<string, PagedList>
   readonly missing: Map<string, PendingListFetch>
   readonly fetchBucket: TokenBucket
   readonly changeBucket: TokenBucket
@@ -86,7 +75,6 @@ interface NodeLists {
 
 export interface ContainerListCacheDeps {
   readonly records: RecordMap
-  readonly kinds: ReadonlyMap<string, ContainerListDefinition>
   /** Called after our copy of `node`'s container list `name` was added, replaced or removed. */
   onReplicaChanged(node: NodeId, name: string): void
 }
@@ -110,7 +98,7 @@ export class ContainerListCache {
     return this.#byNode.keys()
   }
 
-  replicasOf(node: NodeId): ReadonlyMap<string, CachedContainerList> {
+  replicasOf(node: NodeId): ReadonlyMap<string, PagedList> {
     return this.#byNode.get(node)?.replicas ?? noReplicas
   }
 
@@ -119,7 +107,7 @@ export class ContainerListCache {
    * its root hash matches the one in the node's record.
    */
   upToDateList(node: NodeId, name: string): PagedList | undefined {
-    const list = this.replicasOf(node).get(name)?.list
+    const list = this.replicasOf(node).get(name)
     return list &&
       list.root === findContainerListHeader(this.#deps.records.record(node), name)?.root
       ? list
@@ -127,23 +115,11 @@ export class ContainerListCache {
   }
 
   isListMissing(node: NodeId, name: string): boolean {
-    const missing = this.#byNode.get(node)?.missing.get(name)
-    return missing !== undefined && !this.isUsingFallbackCopy(missing)
-  }
-
-  /**
-   * True if our copy of the list came from the possibly truncated string that the node publishes for older agents. We
-   * use this copy until we have fetched the complete list.
-   */
-  isUsingFallbackCopy({ node, name }: PendingListFetch): boolean {
-    return (
-      this.replicasOf(node).get(name)?.legacyString !== undefined &&
-      this.#legacyStringOf(node, name) !== undefined
-    )
+    return this.#byNode.get(node)?.missing.has(name) ?? false
   }
 
   restore(node: NodeId, name: string, list: PagedList): void {
-    this.#replace(node, name, { list })
+    this.#replace(node, name, list)
   }
 
   /**
@@ -151,17 +127,14 @@ export class ContainerListCache {
    */
   syncWithRecord(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
-    const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => readLegacyContainerList(record, kind) !== undefined,
-    )
-    const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
+    const heads = record?.lists ?? []
     const known = this.#byNode.get(node)
     for (const name of [...(known?.replicas.keys() ?? []), ...(known?.missing.keys() ?? [])]) {
-      if (names.has(name)) continue
+      if (heads.some((head) => head.name === name)) continue
       this.#clearMissing(node, name)
       this.#replace(node, name, undefined)
     }
-    for (const name of names) this.#syncListWithRecord(node, name, source)
+    for (const head of heads) this.#syncListWithHeader(node, head, source)
     if (!record) this.#byNode.delete(node)
   }
 
@@ -172,7 +145,7 @@ export class ContainerListCache {
   pagesAlreadyHeld(missing: PendingListFetch): PagedList {
     return (
       this.#partlyFetchedLists.get(missing) ??
-      this.replicasOf(missing.node).get(missing.name)?.list ??
+      this.replicasOf(missing.node).get(missing.name) ??
       emptyPagedList
     )
   }
@@ -192,40 +165,18 @@ export class ContainerListCache {
     if (head) this.#completeDraft(missing, head)
   }
 
-  /**
-   * Falls back to the legacy encoding of a node's container list, which is embedded in the node's record. It may be
-   * truncated, but it is newer than our cached copy.
-   */
-  useLegacyText({ node, name }: Pick<PendingListFetch, 'node' | 'name'>): void {
-    const legacyString = this.#legacyStringOf(node, name)
-    const kind = this.#deps.kinds.get(name)
-    const replica = this.replicasOf(node).get(name)
-    if (!kind || legacyString === undefined || legacyString === replica?.legacyString) return
-    const lines = kind.fromLegacyString(legacyString)
-    const list = replaceAllLinesOfList(
-      replica?.list ?? emptyPagedList,
-      lines,
-      this.#context.config.hash,
-    )
-    const isWhole =
-      list.root === findContainerListHeader(this.#deps.records.record(node), name)?.root
-    if (isWhole) this.#storeVerifiedList(node, name, list)
-    else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, legacyString })
-  }
-
-  #syncListWithRecord(node: NodeId, name: string, likelyPeer: NodeId | undefined): void {
-    const head = findContainerListHeader(this.#deps.records.record(node), name)
-    if (!head) {
-      this.#clearMissing(node, name)
-      return this.useLegacyText({ node, name })
-    }
-    const replica = this.replicasOf(node).get(name)
+  #syncListWithHeader(
+    node: NodeId,
+    head: ContainerListHeader,
+    likelyPeer: NodeId | undefined,
+  ): void {
+    const { name } = head
     const { missing: byName, changeBucket } = this.#listsOf(node)
     const { now } = this.#context
     // If the node exceeds its rate limit, ignore the incremental changes in its record. We will fetch its list later
     // instead.
     const usable = changeBucket.charge(0, now) > 0 ? withoutRecentChanges(head) : head
-    const before = replica?.list ?? emptyPagedList
+    const before = this.replicasOf(node).get(name) ?? emptyPagedList
     const list = this.#catchUpToHeader(before, usable)
     const known = byName.get(name)
     if (usable === head && list !== before) {
@@ -237,10 +188,8 @@ export class ContainerListCache {
     const missing = known ?? this.#markMissing(node, name)
     missing.likelyPeer = likelyPeer
     missing.isTooLarge ||= list !== undefined
-    if (!replica || replica.legacyString !== undefined) this.useLegacyText(missing)
-    // The node has published a new record, so reset the backoff for fetching its container list. Keep the backoff if
-    // the list is too large, or if we are using the fallback copy that the record embeds for older agents.
-    if (this.isUsingFallbackCopy(missing) || missing.isTooLarge) return
+    // The node has published a new record, so reset the backoff for fetching its list, unless the list is too large.
+    if (missing.isTooLarge) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)
   }
@@ -266,7 +215,7 @@ export class ContainerListCache {
     if (!list) return false
     const { node, name } = missing
     const lists = this.#listsOf(node)
-    const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyPagedList, list)
+    const fetched = sizeOfChangedPages(lists.replicas.get(name) ?? emptyPagedList, list)
     // Charge the rate limit only now that the data is verified. Otherwise any peer could exhaust `node`'s limit by
     // sending forged data.
     lists.rateLimitedUntil =
@@ -282,17 +231,15 @@ export class ContainerListCache {
    */
   #storeVerifiedList(node: NodeId, name: string, list: PagedList): boolean {
     if (!this.#hasRoom(node, name, list)) return false
-    const replica = this.replicasOf(node).get(name)
     this.#clearMissing(node, name)
-    if (replica?.list !== list || replica.legacyString !== undefined)
-      this.#replace(node, name, { list })
+    if (this.replicasOf(node).get(name) !== list) this.#replace(node, name, list)
     return true
   }
 
   #hasRoom(node: NodeId, name: string, list: PagedList): boolean {
     const replicas = this.replicasOf(node)
-    const growth = list.size - (replicas.get(name)?.list.size ?? 0)
-    const ofNode = [...replicas.values()].reduce((sum, each) => sum + each.list.size, growth)
+    const growth = list.size - (replicas.get(name)?.size ?? 0)
+    const ofNode = [...replicas.values()].reduce((sum, each) => sum + each.size, growth)
     const isWithinLimit = this.#size + growth <= this.#context.config.limits.listsSize
     return growth <= 0 || ofNode <= exemptListSizeMax || isWithinLimit
   }
@@ -323,9 +270,9 @@ export class ContainerListCache {
     this.#partlyFetchedLists.delete(missing)
   }
 
-  #replace(node: NodeId, name: string, after: CachedContainerList | undefined): void {
+  #replace(node: NodeId, name: string, after: PagedList | undefined): void {
     const { replicas } = this.#listsOf(node)
-    this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
+    this.#size += (after?.size ?? 0) - (replicas.get(name)?.size ?? 0)
     if (after) replicas.set(name, after)
     else replicas.delete(name)
     this.#deps.onReplicaChanged(node, name)
@@ -342,16 +289,6 @@ export class ContainerListCache {
     this.#byNode.set(node, lists)
     return lists
   }
-
-  #legacyStringOf(node: NodeId, name: string): string | undefined {
-    const kind = this.#deps.kinds.get(name)
-    return kind && readLegacyContainerList(this.#deps.records.record(node), kind)
-  }
 }
 
-const noReplicas: ReadonlyMap<string, CachedContainerList> = new Map()
-
-export const findContainerListHeader = (
-  record: NodeRecord | undefined,
-  name: string,
-): ContainerListHeader | undefined => record?.lists?.find((head) => head.name === name)
+const noReplicas: ReadonlyMap<string, PagedList> = new Map()

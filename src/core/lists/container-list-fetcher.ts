@@ -84,12 +84,9 @@ export class ContainerListFetcher {
     this.#timer = context.createTimer('pages', () => context.wake('lists'))
   }
 
-  /**
-   * The peers that we can fetch container lists from. A peer must be responsive, and must run a recent enough version.
-   */
-  get sourcePeers(): NodeId[] {
+  get #sourcePeers(): NodeId[] {
     const { peers, records } = this.#deps
-    return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
+    return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer))
   }
 
   /**
@@ -116,7 +113,7 @@ export class ContainerListFetcher {
     const { replicas } = this.#deps
     const awaited = this.#expireRequests()
     if (replicas.unfetchedLists.size === 0) return
-    const sources = this.sourcePeers
+    const sources = this.#sourcePeers
     const start = Math.floor(rng() * sources.length)
     const idle = [...sources.slice(start), ...sources.slice(0, start)].filter((peer) => {
       const { request, rateLimitedUntil } = this.#peerStateOf(peer)

@@ -12,9 +12,9 @@
 import type { ConnectedPeers } from '../records/connected-peers.ts'
 import {
   haveOnlyContainerListsChanged,
-  type LegacyRecordField,
   type NodeId,
   type NodeRecord,
+  publishesContainerList,
   recordUnlessTombstone,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
@@ -28,7 +28,6 @@ import { ContainerListCache, type PendingListFetch } from './container-list-cach
 import { ContainerListDiskCache } from './container-list-disk-cache.ts'
 import { ContainerListFetcher } from './container-list-fetcher.ts'
 import { ContainerListPublisher } from './container-list-publisher.ts'
-import { type ContainerListDefinition, publishesContainerList } from './list-definition.ts'
 import { emptyPagedList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import {
   longestPublishIntervalMs,
@@ -74,11 +73,6 @@ const waitForRoutes = { withinMs: 3_000, everyMs: 10 }
  * before any peer received the list.
  */
 const fetchTimeoutMs = 5_000
-/**
- * If a node's container list cannot be fetched within this time, fall back to the copy in the node's record. That copy
- * is meant for older agents, and may be truncated.
- */
-const legacyFallbackDelayMs = 1_000
 const reportMissingAfterMs = 30_000
 /** Each flush looks at all missing lists. While many are missing, new records therefore share a flush. */
 const burst = { listsMin: 256, delayMs: 100 }
@@ -86,7 +80,8 @@ const burst = { listsMin: 256, delayMs: 100 }
 export class ContainerListReplicator {
   readonly #context: AgentContext
   readonly #deps: ContainerListReplicatorDeps
-  readonly #kinds = new Map<string, ContainerListDefinition>()
+  /** The names of the lists that this node's features use. */
+  readonly #openedLists = new Set<string>()
   readonly #rateLimiter: PublishRateLimiter
   readonly #publisher: ContainerListPublisher
   readonly #replicas: ContainerListCache
@@ -125,15 +120,10 @@ export class ContainerListReplicator {
     }
     const replicas = new ContainerListCache(context, {
       records,
-      kinds: this.#kinds,
       onReplicaChanged,
     })
-    const others = stored.filter(({ node }) => node !== self)
-    // Ignore the cached container lists if our stored record has no `lists` field. Such a record was written by an old
-    // version of starling, which did not keep the cache up to date.
-    const former = recordUnlessTombstone(restored.own.entry)
-    for (const { node, lists } of former && !former.lists ? [] : others)
-      for (const [name, list] of lists) replicas.restore(node, name, list)
+    for (const { node, lists } of stored)
+      if (node !== self) for (const [name, list] of lists) replicas.restore(node, name, list)
     isRestored = true
     this.#replicas = replicas
     const upToDateList = (node: NodeId, name: string) =>
@@ -163,19 +153,19 @@ export class ContainerListReplicator {
   }
 
   /**
-   * Returns this node's list of the given kind. The first call for each kind must happen while the agent is being
+   * Returns this node's list of the given name. The first call for each name must happen while the agent is being
    * constructed.
    */
-  openOwnList(kind: ContainerListDefinition): PublishedContainerList {
-    this.#kinds.set(kind.name, kind)
-    return this.#publisher.open(kind)
+  openOwnList(name: string): PublishedContainerList {
+    this.#openedLists.add(name)
+    return this.#publisher.open(name)
   }
 
   /**
-   * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
+   * Calls `listener` with every other node's list of this name, and then with each change. A removed list is reported
    * as empty.
    */
-  subscribe({ name }: ContainerListDefinition, listener: ListSubscriber['listener']): void {
+  subscribe(name: string, listener: ListSubscriber['listener']): void {
     const follower = {
       name,
       listener,
@@ -191,14 +181,14 @@ export class ContainerListReplicator {
    * True if all subscribers have received the current version of a node's container list. False if the node publishes
    * no such list.
    */
-  hasDeliveredList(record: NodeRecord, list: LegacyRecordField): boolean {
+  hasDeliveredList(record: NodeRecord, name: string): boolean {
     const isShown = this.#subscribers.every(
       ({ nodesToDeliver }) => !nodesToDeliver.has(record.origin),
     )
     return (
-      publishesContainerList(record, list) &&
+      publishesContainerList(record, name) &&
       isShown &&
-      !this.#replicas.isListMissing(record.origin, list.name)
+      !this.#replicas.isListMissing(record.origin, name)
     )
   }
 
@@ -209,9 +199,7 @@ export class ContainerListReplicator {
    * it.
    */
   get isPending(): boolean {
-    const isAwaited = (missing: PendingListFetch) =>
-      missing.since + fetchTimeoutMs > this.#context.now &&
-      !this.#replicas.isUsingFallbackCopy(missing)
+    const isAwaited = ({ since }: PendingListFetch) => since + fetchTimeoutMs > this.#context.now
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.unfetchedLists].some(isAwaited)
   }
 
@@ -242,7 +230,6 @@ export class ContainerListReplicator {
   handleRecordChange(change: RecordChange): void {
     const { node, before, after, sender } = change
     const { config, now } = this.#context
-    this.#publisher.trackOlderAgents(change)
     if (node === config.self) return
     if (after && haveOnlyContainerListsChanged(change))
       this.#rateLimiter.recordReceivedChange(node, rateLimitCostOf(after.envelope), now)
@@ -250,7 +237,7 @@ export class ContainerListReplicator {
     // Fetch the node's container lists from the peer that sent us the node's record. While we are joining, however,
     // one peer sends us every record, so pass undefined to spread the fetches over all peers.
     this.#replicas.syncWithRecord(node, this.#context.isInSync ? sender?.peer : undefined)
-    const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
+    const isNewSource = recordUnlessTombstone(after) && !recordUnlessTombstone(before)
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
     if (this.#isInBurst) this.#timer.dueIn(burst.delayMs)
     else this.#context.wake('lists')
@@ -276,10 +263,7 @@ export class ContainerListReplicator {
   }
 
   flush(): void {
-    if (this.#mayFetch()) {
-      this.#exchange.requestMissingPages()
-      this.#fallBackToLegacyCopies()
-    }
+    if (this.#mayFetch()) this.#exchange.requestMissingPages()
     for (const follower of this.#subscribers) this.#deliverChanges(follower, charactersPerBatch)
     if (this.#hasBacklog) this.#timer.dueIn(1)
     else if (!this.#isInSync) this.#checkInitialSync()
@@ -293,12 +277,11 @@ export class ContainerListReplicator {
     const { records, isAlive } = this.#deps
     const late = [...this.#replicas.unfetchedLists].filter(
       (missing) =>
-        this.#kinds.has(missing.name) &&
+        this.#openedLists.has(missing.name) &&
         Math.max(missing.since, this.#fetchStartedAt ?? Number.POSITIVE_INFINITY) +
           reportMissingAfterMs <
           this.#context.now &&
-        isAlive(missing.node) &&
-        !this.#replicas.isUsingFallbackCopy(missing),
+        isAlive(missing.node),
     )
     const byCause = Map.groupBy(late, ({ isTooLarge }) => (isTooLarge ? 'no-room' : 'not-sent'))
     return [...byCause].map(([why, all]) => ({
@@ -322,16 +305,11 @@ export class ContainerListReplicator {
     this.#cache.scheduleWrite(node)
   }
 
-  /**
-   * Returns the node's container lists to write to disk. Skips lists from older agents, because those are embedded in
-   * the node's record and are stored with it.
-   */
   #listsToStore(node: NodeId): StoredContainerLists['lists'] {
-    const fetched = [...this.#replicas.replicasOf(node)].flatMap(
-      ([name, { list, legacyString }]) =>
-        legacyString === undefined ? [[name, list] as const] : [],
-    )
-    const all = node === this.#context.config.self ? this.#publisher.published : fetched
+    const all =
+      node === this.#context.config.self
+        ? this.#publisher.published
+        : [...this.#replicas.replicasOf(node)]
     return all.filter(([, list]) => list.size > 0)
   }
 
@@ -344,7 +322,7 @@ export class ContainerListReplicator {
       if (size >= sizeMax) return
       nodesToDeliver.delete(node)
       const before = lastDelivered.get(node) ?? emptyPagedList
-      const after = this.#replicas.replicasOf(node).get(name)?.list ?? emptyPagedList
+      const after = this.#replicas.replicasOf(node).get(name) ?? emptyPagedList
       if (after.size > 0) lastDelivered.set(node, after)
       else lastDelivered.delete(node)
       if (after.root === before.root) continue
@@ -379,25 +357,11 @@ export class ContainerListReplicator {
     return true
   }
 
-  #fallBackToLegacyCopies(): void {
-    if (this.#replicas.unfetchedLists.size === 0) return
-    const waitMs = this.#exchange.sourcePeers.length > 0 ? legacyFallbackDelayMs : 0
-    const earliestAt = this.#context.now + (this.#isInBurst ? burst.delayMs : 0)
-    for (const missing of this.#replicas.unfetchedLists) {
-      const dueAt = Math.max(missing.since, this.#fetchStartedAt ?? 0) + waitMs
-      if (dueAt <= this.#context.now) this.#replicas.useLegacyText(missing)
-      else this.#timer.dueBy(Math.max(dueAt, earliestAt))
-    }
-  }
-
   #checkInitialSync(): void {
     const joining = this.#initialDownload
     if (!joining || this.#fetchStartedAt === undefined) return
     const { now } = this.#context
-    const replicas = this.#replicas
-    const awaited = joining.awaited.filter(
-      (missing) => replicas.unfetchedLists.has(missing) && !replicas.isUsingFallbackCopy(missing),
-    )
+    const awaited = joining.awaited.filter((missing) => this.#replicas.unfetchedLists.has(missing))
     if (awaited.length < joining.awaited.length) joining.progressAt = now
     joining.awaited = awaited
     const shouldGiveUp = this.#deps.peers.size === 0 || now >= joining.progressAt + fetchTimeoutMs

@@ -3,14 +3,10 @@
  * list, and the lines that were last published.
  */
 
-import type { ContainerListHeader, RecordExtension } from '../records/record.ts'
+import { listsExpectedWhenEmpty } from '../records/previous-release.ts'
+import { type ContainerListHeader, withoutRecentChanges } from '../records/record.ts'
 import { diffByIdentity } from '../step/diff-by-identity.ts'
 import type { Millis } from '../step/rng.ts'
-import {
-  type ContainerListDefinition,
-  type ListAsSingleString,
-  withoutRecentChanges,
-} from './list-definition.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -42,22 +38,15 @@ interface RecentLineChange {
 }
 
 export class PublishedContainerList {
-  readonly kind: ContainerListDefinition
+  readonly name: string
   readonly #hash: StringHasher
   readonly #onChange: (urgency: PublishUrgency) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
-  /** The number of lines that were dropped because of the size limit on a page. */
   #droppedLineCount = 0
-  #cachedLegacyString: ListAsSingleString | undefined
   /** The list's recently changed lines, by line key, oldest first. */
   readonly #recentChanges = new Map<string, RecentLineChange>()
-  /**
-   * How many items did not fit into the legacy encoding of this list. 0 if no agent in the cluster needs that
-   * encoding.
-   */
-  legacyOmittedCount = 0
   /**
    * If true, the list appears in this node's record even when it is empty. A feature sets this if other nodes must tell
    * an empty list from a missing one.
@@ -66,11 +55,11 @@ export class PublishedContainerList {
 
   /** `stored` is the list as saved by the agent's previous run. It is used until the first call to `set`. */
   constructor(
-    kind: ContainerListDefinition,
+    name: string,
     stored: PagedList,
     { hash, changed: onChange }: { hash: StringHasher; changed: (urgency: PublishUrgency) => void },
   ) {
-    this.kind = kind
+    this.name = name
     this.#hash = hash
     this.#onChange = onChange
     this.#current = stored
@@ -91,30 +80,29 @@ export class PublishedContainerList {
   }
 
   get appearsInRecord(): boolean {
-    return this.isPublishedWhenEmpty || this.#current.size > 0
+    return (
+      this.#current.size > 0 ||
+      this.isPublishedWhenEmpty ||
+      listsExpectedWhenEmpty.includes(this.name)
+    )
   }
 
-  /**
-   * How many items did not fit into the published list. The list is published in a current and a legacy format, and
-   * this is the larger of their two counts.
-   */
+  /** How many lines did not fit into their page. */
   get omittedCount(): number {
-    return Math.max(this.#droppedLineCount, this.legacyOmittedCount)
+    return this.#droppedLineCount
   }
 
   /**
    * Replaces the lines that describe this node's containers, and returns the difference. The caller must then call
    * `publish`.
    *
-   * Each line's first word must be unique. Put the most important lines first, in case the list is truncated. Keep
-   * unchanged lines in the same order, which makes the diff faster.
+   * Each line's first word must be unique. Keep unchanged lines in the same order, which makes the diff faster.
    */
   set(lines: readonly string[]): LineDiff {
     const before = this.#current
     const change = diffByIdentity(this.#lines, lines)
     this.#lines = lines
     if (change.added.length + change.removed.length === 0) return change
-    this.#cachedLegacyString = undefined
     const after =
       this.#droppedLineCount > 0
         ? replaceAllLinesOfList(before, lines, this.#hash)
@@ -149,7 +137,7 @@ export class PublishedContainerList {
     for (const [key] of earlier.slice(repeated.length)) this.#recentChanges.delete(key)
     for (const [key, line] of newest) this.#recentChanges.set(key, { line, at: now })
     const head = {
-      name: this.kind.name,
+      name: this.name,
       root: this.#current.root,
       added: [...this.#recentChanges.values()].flatMap(({ line }) => line ?? []).join('\n'),
       removed: [...this.#recentChanges].flatMap(([key, { line }]) => (line ? [] : key)).join('\n'),
@@ -161,15 +149,6 @@ export class PublishedContainerList {
       return head
     this.#recentChanges.clear()
     return withoutRecentChanges(head)
-  }
-
-  get legacyString(): ListAsSingleString {
-    this.#cachedLegacyString ??= this.kind.toLegacyString(this.#lines)
-    return this.#cachedLegacyString
-  }
-
-  get extension(): RecordExtension {
-    return [this.kind.name, this.legacyString.text]
   }
 
   /** The number of lines in the list. */

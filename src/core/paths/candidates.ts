@@ -74,9 +74,7 @@ export function tunnelPathCandidates(
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
-  // Older agents know only our primary addresses, so use only those as tunnel endpoints. An older agent's record has
-  // no `paths` field.
-  const ours = tunnelEndpointsOf(there.paths ? here : { nextHops: here.nextHops })
+  const ours = tunnelEndpointsOf(here)
   const theirs = tunnelEndpointsOf(there)
   const pairs = ours
     .flatMap((own, a) =>

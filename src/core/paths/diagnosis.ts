@@ -154,8 +154,7 @@ function whyUntested(
   liveness: Liveness,
   { bridge }: CoreConfig,
 ): PathView['untested'] {
-  if (!record.paths) return 'older-agent'
-  if (!bridge || !record.paths.probePort || !subnet) return 'no-gateway'
+  if (!bridge || !record.paths?.probePort || !subnet) return 'no-gateway'
   if (isAgentOrHostDown(liveness)) return 'agent-down'
   return state === 'untested' ? 'not-yet' : undefined
 }

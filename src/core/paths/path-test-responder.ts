@@ -182,8 +182,7 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.updatePath(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // Treat the peer as `unable` to test if both hosts have the same gateway address but the peer's message omits
-        // `sharesGateway`. The peer runs an old version that cannot probe with a shared address.
+        // A peer that has not noticed that both hosts have the same gateway address cannot take part in the test.
         test.handlePeerReadiness(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

@@ -67,7 +67,7 @@ export interface PathView {
   readonly endpoint: Address
   readonly wrapped: EncapsulationReason | undefined
   readonly state: 'untested' | 'works' | 'silent'
-  readonly untested: 'older-agent' | 'no-gateway' | 'agent-down' | 'not-yet' | undefined
+  readonly untested: 'no-gateway' | 'agent-down' | 'not-yet' | undefined
   readonly mtu: number
   readonly rttMs: number | undefined
   /** When a probe was last answered, in ms since 1970, or 0 before the first answer. */

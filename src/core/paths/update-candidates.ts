@@ -76,7 +76,7 @@ function updateEncryptedCandidates(path: PathToPeer, facts: PathCandidateContext
   path.candidates = candidates
   path.noTunnelReason = found === 'no-address' ? found : undefined
   path.encryptionRefusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // Both hosts must use the same path, so choose the top-ranked one, as older agents do. But keep a fallback relay
+  // Both hosts must use the same path, so choose the top-ranked one. But keep a fallback relay
   // that both agents have agreed on.
   const relays =
     fallbackRelay && mayStayOnFallback(path, config)

@@ -210,6 +210,7 @@ export class OwnRecord {
       awarded,
       draining: false,
       software: this.#config.software,
+      lists: [],
       moves: this.addressChangeCount,
       ...(this.previousAddresses.length > 0 && { formerly: this.previousAddresses }),
       ...(this.cloneAddresses.length > 0 && { copies: this.cloneAddresses }),

@@ -63,8 +63,8 @@ export class RecordDiskCache {
     // Save the record promptly if it has a new kind of container list. A restart restores only the lists that the
     // saved record names.
     const hasNewList =
-      (recordUnlessTombstone(after)?.lists?.length ?? 0) >
-      (recordUnlessTombstone(before)?.lists?.length ?? 0)
+      (recordUnlessTombstone(after)?.lists.length ?? 0) >
+      (recordUnlessTombstone(before)?.lists.length ?? 0)
     if (haveOnlyContainerListsChanged(change) && !hasNewList)
       this.#storeTimer.dueIn(listChangeWriteDelayMs)
     else this.storeSoon(timing.rememberMs)

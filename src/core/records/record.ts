@@ -111,7 +111,7 @@ export interface LocationBehindNat {
   readonly site: number
   /**
    * Set if a peer has failed to dial the host, which confirms that the host is behind NAT. Absent if the NAT is only
-   * inferred. Older agents never set this field.
+   * inferred.
    */
   readonly isSeen?: true
   /**
@@ -203,7 +203,7 @@ export interface NodeRecord {
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean
   readonly software: string
-  /** How many times the node's addresses have changed. Absent in records of older agents. */
+  /** How many times the node's addresses have changed. */
   readonly moves?: number
   /**
    * The host's previous addresses, listed for a while after an address change. They help to tell a move from a clone:
@@ -214,7 +214,7 @@ export interface NodeRecord {
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: AdvertisedTunnelSettings
-  /** What other nodes need to probe their paths to this host. Absent in records of agents that do not test paths. */
+  /** What other nodes need to probe their paths to this host. */
   readonly paths?: AdvertisedProbeSettings
   /**
    * The host's external address, and which group of hosts it can reach directly. Present only if the host is behind
@@ -223,23 +223,15 @@ export interface NodeRecord {
   readonly nat?: LocationBehindNat
   /** The host's WireGuard key and settings. Absent if the host does not encrypt. */
   readonly wireguard?: AdvertisedWireguardSettings
-  /**
-   * Proofs of which cluster keys the node has. Absent if the node has no cluster key, or if its agent does not support
-   * key rotation.
-   */
+  /** Proofs of which cluster keys the node has. Absent if the node has no cluster key. */
   readonly keys?: ProofsOfKeyPossession
   /**
    * The settings that this node has not fully applied yet, because it is waiting for other nodes to be ready for them.
    * Absent if there are none.
    */
   readonly staged?: readonly SettingRolloutStatus[]
-  /** The current version of each container list that the node publishes. Older agents omit this field. */
-  readonly lists?: readonly ContainerListHeader[]
-  /**
-   * The node's container data, such as DNS names, in the legacy format. Present only while the cluster has older
-   * agents that need it.
-   */
-  readonly extensions?: readonly RecordExtension[]
+  /** The current version of each container list that the node publishes. */
+  readonly lists: readonly ContainerListHeader[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -299,29 +291,19 @@ export function hasUnderlayChanged({
   return !was || !is || !hasSameUnderlay(was, is)
 }
 
-/**
- * Describes a field of a node's record that holds a whole container list as one string. Older agents need lists in
- * this format.
- */
-export interface LegacyRecordField {
-  readonly name: string
-  readonly bytesMax: number
-}
-
-export type RecordExtension = readonly [name: string, text: string]
-
-/**
- * Reads a container list in the legacy format: a single string that the record carries for older agents. Returns
- * undefined if the string is missing or exceeds `bytesMax`. The size must be checked here, because older agents
- * forward the string without checking it.
- */
-export function readLegacyContainerList(
+export const findContainerListHeader = (
   record: NodeRecord | undefined,
-  { name, bytesMax }: LegacyRecordField,
-): string | undefined {
-  const text = record?.extensions?.find(([each]) => each === name)?.[1]
-  return text !== undefined && text.length <= bytesMax ? text : undefined
-}
+  name: string,
+): ContainerListHeader | undefined => record?.lists.find((head) => head.name === name)
+
+export const publishesContainerList = (record: NodeRecord | undefined, name: string): boolean =>
+  findContainerListHeader(record, name) !== undefined
+
+export const withoutRecentChanges = (header: ContainerListHeader): ContainerListHeader => ({
+  ...header,
+  added: '',
+  removed: '',
+})
 
 /** True if only the node's container lists have changed, which happens often. */
 export function haveOnlyContainerListsChanged({
@@ -331,18 +313,14 @@ export function haveOnlyContainerListsChanged({
   const was = recordUnlessTombstone(before)
   const is = recordUnlessTombstone(after)
   if (!was || !is) return false
-  if (isDeepEqual(was.lists, is.lists) && isDeepEqual(was.extensions, is.extensions)) return false
+  if (isDeepEqual(was.lists, is.lists)) return false
   const rest = (record: NodeRecord) => ({
     ...record,
     lists: [],
-    extensions: [],
     version: record.version.incarnation,
   })
   return isDeepEqual(rest(was), rest(is))
 }
-
-/** True for starling 0.1 and 0.2, which can neither report their health nor rotate the cluster key. */
-export const isLegacyAgentVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
 /** True if two hosts are behind the same NAT, or if neither is behind NAT. */
 export const isSameNatSite = (
@@ -419,7 +397,6 @@ export const recordLimits = {
   copies: 8,
   awarded: 16,
   awardedBytes: 4_096,
-  extensions: 16,
   keyProofs: 8,
   staged: 16,
 } as const

@@ -25,7 +25,7 @@ export interface ProblemWithMessage extends DiagnosticMessage {
 }
 
 /** Why a node has not answered a request for its health report. */
-export type ReasonForMissingHealthReport = NodeFailureState | 'too-old' | 'no-answer'
+export type ReasonForMissingHealthReport = NodeFailureState | 'no-answer'
 
 export interface NodeHealth {
   readonly node: NodeId
@@ -51,7 +51,7 @@ export const healthReportLimits = { problems: 3, textLength: 400, reportBytes: 8
 /**
  * Builds this node's health report. Omits `node-down` problems and the problems that they cause, because the
  * cluster-wide health survey already shows each failed node. Omits notes too, because any reported problem fails the
- * survey, also on a node of an earlier version.
+ * survey.
  */
 export function buildOwnHealthReport(
   view: AgentView,

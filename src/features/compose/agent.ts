@@ -15,16 +15,13 @@ import { ContainerTracker } from './container-tracker.ts'
 import { type ComposeContainer, expectationFor } from './core/local-services.ts'
 import { isReserved } from './core/plan/placement.ts'
 import {
-  composeLabelOf,
-  isDrawnMac,
   type ListedContainer,
   listContainers,
   listedDeclarationOf,
   mountedNamesOf,
-  ownDeclarationOf,
 } from './list-containers.ts'
 import { MountedFiles } from './mounted-files.ts'
-import { type DeclaredContainer, type FormerMac, ProjectStore } from './project-store.ts'
+import { type DeclaredContainer, ProjectStore } from './project-store.ts'
 import { Reservations } from './reservations.ts'
 import { SearchOrderKeeper } from './search-order-keeper.ts'
 
@@ -59,8 +56,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       ({ declaration }) => !declaredMacs.has(fixedMacOf(declaration) ?? ''),
     )
     const expected = undeclared ? expectationFor(undeclared) : store.expected
-    const hasNewMacs = store.rememberFormerMacs(tracker.listed.flatMap(formerMacOf))
-    if (hasNewMacs || expected !== store.expected) {
+    if (expected !== store.expected) {
       store.expected = expected
       save()
     }
@@ -187,16 +183,6 @@ function withoutDoubtfulMac(container: ComposeContainer, store: ProjectStore): C
   const original = store.containerWith(fixedMacOf(declaration) ?? '')
   if (!declaration || !original || original.id === id || isOneOff) return container
   return { ...container, declaration: { ...declaration, mac: undefined, macAddress: undefined } }
-}
-
-function formerMacOf(container: ListedContainer): FormerMac[] {
-  const mac = fixedMacOf(listedDeclarationOf(container))
-  const isLasting = composeLabelOf(container, 'oneoff') === 'False'
-  if (!isDrawnMac(mac) || !isLasting || !ownDeclarationOf(container)) return []
-  const [project = '', service = '', number = ''] = ['project', 'service', 'container-number'].map(
-    (key) => composeLabelOf(container, key),
-  )
-  return [{ project, service, number, mac }]
 }
 
 function workloadOf(container: DeclaredContainer): Workload {

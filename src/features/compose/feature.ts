@@ -6,7 +6,7 @@ import { composeMessages } from './codes.ts'
 export const composeFeature = defineFeature({
   title: 'Compose',
   codes: composeMessages,
-  // An isolating host without names still has to tell the others that it knows declared networks.
+  // An isolating host without names needs the declarations too.
   isEnabled: (config) =>
     ('dns' in config && config.dns === true) ||
     ('isolate' in config && config.isolate === 'projects'),

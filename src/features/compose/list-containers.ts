@@ -2,7 +2,6 @@
 
 import { basename } from 'node:path'
 import {
-  fixedMacOf,
   type NetworkDeclaration,
   networksLabelKey,
   readDeclaration,
@@ -52,7 +51,7 @@ export const listedDeclarationOf = memoized(
     readDeclaration(Labels?.[networksLabelKey]),
 )
 
-/** Returns the label only if `starling compose` has written it. No image can add a mounted file, or choose a MAC address. */
+/** Returns the label only if `starling compose` has written it. No image can add a mounted file. */
 export function ownDeclarationOf(container: ListedContainer): NetworkDeclaration | undefined {
   const declaration = listedDeclarationOf(container)
   const [project = '', service = ''] = ['project', 'service'].map((key) =>
@@ -60,15 +59,8 @@ export function ownDeclarationOf(container: ListedContainer): NetworkDeclaration
   )
   const prefix = mountedFileName({ project, service, kind: '' })
   const hasOwnFile = mountedNamesOf(container).some((name) => name.startsWith(prefix))
-  const hasDrawnMac = Object.values(container.NetworkSettings.Networks ?? {}).some(
-    ({ MacAddress }) => isDrawnMac(MacAddress) && MacAddress === fixedMacOf(declaration),
-  )
-  return hasOwnFile || hasDrawnMac ? declaration : undefined
+  return hasOwnFile ? declaration : undefined
 }
-
-/** True for a MAC address that version 0.4.0 has drawn. */
-export const isDrawnMac = (mac: string | undefined): mac is string =>
-  mac?.startsWith('06:53:') === true
 
 export const mountedNamesOf = ({ Mounts }: ListedContainer): string[] =>
   (Mounts ?? []).map(({ Source }) => basename(Source))

@@ -3,7 +3,7 @@
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
-import { isDeepEqual } from '../../core/step/equal.ts'
+import { migrateComposeProjects } from '../../migrations/compose-projects.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import type { ContainerKind } from '../offers.ts'
 import type { AssignedProject } from './core/local-services.ts'
@@ -15,12 +15,12 @@ import type {
 } from './proto/starling.ts'
 
 export type DeclaredContainer = Omit<DeclaredContainerInfo, 'keep'> & { readonly project: string }
-export type FormerMac = FormerMacInfo & { readonly project: string }
+type FormerMac = FormerMacInfo & { readonly project: string }
 
 export class ProjectStore {
   projects: readonly AssignedProject[] = []
   containers: readonly DeclaredContainer[] = []
-  /** Version 0.4.0 drew MAC addresses at random, so they cannot be derived again once their containers have gone. */
+  /** MAC addresses that cannot be derived, and by which their services keep their addresses. None is ever added. */
   formerMacs: readonly FormerMac[] = []
   /** The kinds of undeclared container that Docker may start at a boot, before it answers any question. */
   expected: ContainerKind = 'plain'
@@ -36,22 +36,16 @@ export class ProjectStore {
   async load(): Promise<void> {
     this.readError = undefined
     try {
-      const stored: Pick<this, 'projects' | 'expected'> &
-        Partial<Pick<this, 'containers' | 'formerMacs'>> = JSON.parse(
-        await readFile(this.#path, 'utf8'),
-      )
+      const stored: Pick<this, 'projects' | 'containers' | 'formerMacs' | 'expected'> =
+        migrateComposeProjects(JSON.parse(await readFile(this.#path, 'utf8')))
       this.projects = stored.projects.map((each) => ({
         ...each,
         services: [...each.services],
         members: [...each.members],
       }))
-      this.containers =
-        stored.containers?.map((each) => ({ ...each, labels: [...each.labels] })) ?? []
-      this.formerMacs = stored.formerMacs?.map((each) => ({ ...each })) ?? []
-      // Version 0.4.0 declared no containers, and left out those that it could tell by their MAC address.
-      const mayHideInternal =
-        !stored.containers && this.projects.some(({ needsIsolation }) => needsIsolation)
-      this.expected = mayHideInternal ? 'internal' : stored.expected
+      this.containers = stored.containers.map((each) => ({ ...each, labels: [...each.labels] }))
+      this.formerMacs = [...stored.formerMacs]
+      this.expected = stored.expected
     } catch (thrown) {
       if (errorCodeOf(thrown) === 'ENOENT') return
       this.readError = `cannot read ${this.#path} (${errorMessageOf(thrown)}): remove it, and name this host's services again`
@@ -73,16 +67,6 @@ export class ProjectStore {
   containerWith(mac: string): DeclaredContainer | undefined {
     const all = this.containers.filter((each) => each.mac === mac)
     return all.find(({ oneOff }) => !oneOff) ?? all[0]
-  }
-
-  /** Returns true if one of them is new. */
-  rememberFormerMacs(found: readonly FormerMac[]): boolean {
-    if (found.length === 0) return false
-    const keyOf = ({ project, service, number }: FormerMac) => `${project} ${service} ${number}`
-    const before = this.formerMacs
-    const byKey = new Map([...before, ...found].map((each) => [keyOf(each), each]))
-    this.formerMacs = [...byKey.values()]
-    return !isDeepEqual(this.formerMacs, before)
   }
 
   /** Forgets the unfinished services that another host has. Returns true if there were any. */

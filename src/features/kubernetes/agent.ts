@@ -97,8 +97,7 @@ function warnOfUnenforcedPolicies(
     {
       clock,
       rng: Math.random,
-      // Ignore failures. Older starling manifests grant no permission to list NetworkPolicies, and routing works
-      // without it.
+      // Ignore failures, because routing works without the permission to list NetworkPolicies.
       reportProblem: () => undefined,
       onChange: () => {
         const names = [...policies.objects.keys()].sort()

@@ -224,8 +224,8 @@ async function choosePools(
 }
 
 /**
- * True if an agent is listening on any of the first 16 ready Nodes. Such an agent must be an older version, because
- * current agents do not listen until the shared settings exist.
+ * True if an agent is listening on any of the first 16 ready Nodes. An agent listens only once the shared
+ * settings exist, so somebody has emptied them.
  */
 async function isAnyAgentListening(
   nodes: readonly KubernetesNode[],

@@ -59,12 +59,12 @@ export const dnsMessages = {
   }),
   'names-left-out': defineProblem<{ containers: number }>({
     meaning:
-      "Agents before 0.3.0 get only 12 KiB of a host's names, and so do hosts that reach it only through them. They cannot look up its newest containers. Later agents get 2 MiB.",
+      "A host's list of names holds about 2 MiB, and this one is full. Other hosts cannot look up the containers that are left out.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
       warningMessage(
-        `some hosts cannot look up ${formatCountedNoun(containers, 'container')} of this host, because its list of names is too long for them`,
-        'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
+        `other hosts cannot look up ${formatCountedNoun(containers, 'container')} of this host, because its list of names is full`,
+        'use fewer aliases, or move containers to another host',
       ),
     check: '`starling ip list`',
   }),

@@ -170,12 +170,12 @@ export const policyMessages = {
   }),
   'members-left-out': defineProblem<{ names: number }>({
     meaning:
-      "Agents before 0.3.0 get only 20 KiB of a host's projects and names, and so do hosts that reach it only through them. Names of single containers are left out first, and projects last. Later agents get 2 MiB.",
+      "A host's list of projects and names holds about 2 MiB, and this one is full. Isolated containers do not admit the containers that are left out.",
     examples: [{ names: 12 }],
     describe: ({ names }) =>
       warningMessage(
-        `labels on some hosts cannot admit ${formatCountedNoun(names, 'name')} of this host's containers, because its list of members is too long for them`,
-        'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
+        `isolated containers cannot admit ${formatCountedNoun(names, 'container')} of this host, because its list of members is full`,
+        'use fewer aliases, or move containers to another host',
       ),
     check: '`starling policy`',
   }),

@@ -5,11 +5,11 @@
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { ProblemDetector } from '../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../core/lists/list-definition.ts'
+import { publishesContainerList } from '../../core/records/record.ts'
 import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
 import { policyMessages } from './codes.ts'
-import { legacyMembersField } from './core/fields.ts'
+import { memberListName } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = assignSettingsToGroup('Host network', {
@@ -39,7 +39,7 @@ const checkWhileOff: ProblemDetector = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (publishesContainerList(record, legacyMembersField) ? record.name : []))
+    .flatMap((record) => (publishesContainerList(record, memberListName) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

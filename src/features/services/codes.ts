@@ -120,17 +120,6 @@ export const serviceMessages = {
       ),
     check: '`starling names`',
   }),
-  'services-unsupported': defineProblem<{ nodes: readonly string[] }>({
-    meaning:
-      'These agents are too old for service addresses. Their hosts and containers cannot call them, and their containers are in no service.',
-    examples: [{ nodes: ['h3'] }],
-    describe: ({ nodes }) =>
-      warningMessage(
-        `${formatShortList(nodes)} cannot call service addresses, because the agent there is too old`,
-        'upgrade starling there',
-      ),
-    check: '`starling peers`',
-  }),
   'services-shadowed': defineProblem<{ subnets: readonly string[] }>({
     meaning:
       'Service addresses lie where this host has another network or route. That keeps its packets, so this host cannot call those services.',
@@ -144,12 +133,12 @@ export const serviceMessages = {
   }),
   'services-left-out': defineProblem<{ services: number }>({
     meaning:
-      "Agents before 0.3.0 get only 12 KiB of a host's services, and so do hosts that reach it only through them. They send no connections to the containers that are left out. Later agents get 2 MiB.",
+      "A host's list of services holds about 2 MiB, and this one is full. Other hosts send no connections to the containers that are left out.",
     examples: [{ services: 12 }],
     describe: ({ services }) =>
       warningMessage(
-        `some hosts do not know all of this host's containers of ${formatCountedNoun(services, 'service')}, because its list of services is too long for them`,
-        'upgrade all agents (starling status --cluster shows their versions); if that is done, use shorter names',
+        `other hosts miss ${formatCountedNoun(services, 'line')} of this host's list of services, because the list is full`,
+        'use shorter names, or move containers to another host',
       ),
     check: '`starling services` on another host',
   }),

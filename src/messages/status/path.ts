@@ -3,7 +3,7 @@
 import type { PathInfo } from '../../wire/proto/starling.ts'
 import { formatDuration } from './format.ts'
 
-/** Formats a path's state, such as `untested (older agent)`. */
+/** Formats a path's state, such as `untested (agent down)`. */
 export const formatPathState = ({ state, untested }: PathInfo): string =>
   untested === '' || untested === 'not-yet' ? state : `${state} (${untested.replace('-', ' ')})`
 

@@ -1,6 +1,5 @@
 /** The rows of `starling status` about machines outside the cluster. A refusal is no problem: the setting asks for it. */
 
-import { formatCountedNoun } from '../../core/text/format-list.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 
 const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
@@ -8,7 +7,7 @@ const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forw
 const familyOf = (address: string): 4 | 6 => (address.includes(':') ? 6 : 4)
 
 export function strangersStatusRows(
-  status: Pick<StatusResponse, 'strangers' | 'versions' | 'software'>,
+  status: Pick<StatusResponse, 'strangers'>,
 ): (readonly [string, string])[] {
   if (!status.strangers) return []
   const { allowFrom, refused, unrouted } = status.strangers
@@ -37,12 +36,5 @@ export function strangersStatusRows(
       `did not route for ${unrouted.join(', ')} in the last hour -> if this host is their router, run: echo ${setting} >> /etc/sysctl.d/90-router.conf; starling resync`,
     )
   }
-  const earlier = status.versions
-    .filter(({ software }) => software !== status.software && /^0\.[0-4]\./.test(software))
-    .reduce((sum, { nodes }) => sum + nodes, 0)
-  if (earlier > 0 && allowFrom.length > 0)
-    rows.push(
-      `may reach the containers of ${formatCountedNoun(earlier, 'host')} with an earlier version -> upgrade starling there, and run there: starling set allowFrom=${allowFrom.join()}`,
-    )
   return rows.map((row) => ['strangers', row])
 }

@@ -189,6 +189,7 @@ export function makeNodeRecord(origin: NodeId, seqno: number, name: string): Nod
     awarded: [],
     draining: false,
     software: 'test',
+    lists: [],
   }
 }
 

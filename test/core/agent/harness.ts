@@ -1,11 +1,6 @@
 /** A test cluster of real agent cores. Each has a fake kernel, and all share one clock that only the test advances. */
 
 import assert from 'node:assert/strict'
-import {
-  handleEventAsLegacyAgent,
-  signerThatMimicsOlderAgent,
-  toLegacyState,
-} from '../../../simulations/sim/earlier-version.ts'
 import type {
   AdapterCallKind,
   AdapterCallWrapper,
@@ -74,8 +69,6 @@ export interface TestHostOptions
   readonly kernel?: FakeKernel
   /** The address at which other hosts reach this host. Defaults to the node fixture's `nextHop`. */
   readonly address?: Address
-  /** Simulates an older version of the agent, which cannot replicate published container lists in chunks ("pages"). */
-  readonly isLegacyAgent?: boolean
 }
 
 /** Perturbs how simultaneous events reach an agent. By default they arrive one by one, in order. */
@@ -135,7 +128,6 @@ export class TestHost {
   probes: FakeProbeSender | undefined
   /** A filter that drops every event for which it returns true. */
   shouldDropEvent: (event: AgentEvent) => boolean = () => false
-  #isLegacyAgent = false
 
   constructor(cluster: TestCluster, node: NodeFixture, options: TestHostOptions) {
     this.number = cluster.nextHostNumber()
@@ -305,8 +297,7 @@ export class TestHost {
   }
 
   #step(event: AgentEvent, now: Millis): Effect[] {
-    const step = (each: AgentEvent) => this.#agent.step(each, now)
-    const effects = this.#isLegacyAgent ? handleEventAsLegacyAgent(event, step) : step(event)
+    const effects = this.#agent.step(event, now)
     this.#invariantChecker.checkStep(event, effects)
     this.steps.push({ at: now, event, effects })
     this.effects.push(...effects)
@@ -486,7 +477,6 @@ export class TestHost {
       snapshot: _,
       kernel: __,
       address: ___,
-      isLegacyAgent = false,
       ...core
     } = { ...this.#options, ...changed }
     const config: AgentConfig = {
@@ -497,11 +487,8 @@ export class TestHost {
     }
     const random = this.#cluster.random.fork()
     const rng = () => random.next()
-    this.#isLegacyAgent = isLegacyAgent
     const tables = this.kernel.readSets(config.featureTables ?? [])
-    if (!isLegacyAgent) return new Agent(config, { ...this.stored, tables }, rng, this.#cluster.now)
-    const legacyConfig = { ...config, signEntry: signerThatMimicsOlderAgent(config.signEntry) }
-    return new Agent(legacyConfig, toLegacyState(this.stored), rng, this.#cluster.now)
+    return new Agent(config, { ...this.stored, tables }, rng, this.#cluster.now)
   }
 
   #makeKernel(): FakeKernel {

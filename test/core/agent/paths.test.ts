@@ -485,11 +485,11 @@ describe('a path between a host that keeps the gateway of a lost subnet and its 
     }
   })
 
-  it('is not called silent if one agent is too old for that', () => {
+  it('is not called silent while one agent has not noticed the shared gateway', () => {
     for (const at of [0, 1]) {
       const { cluster, a, b } = merged()
-      const [host, older] = at === 0 ? [a, b] : [b, a]
-      older.probes = undefined
+      const [host, unaware] = at === 0 ? [a, b] : [b, a]
+      unaware.probes = undefined
       const push = host.push.bind(host)
       host.push = (event) => {
         if (event.type !== 'sync-received' || event.message.type !== 'path') return push(event)

@@ -57,7 +57,7 @@ const routes = ({ kernel }: TestHost): string[] =>
 const guardOf = (host: TestHost) => host.kernel.firewall.guard
 
 describe('a host behind a router', () => {
-  it('has its route at once, and an older agent is not tested', () => {
+  it('has its route at once, and a host without a gateway is not tested', () => {
     const { cluster, host } = apart()
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     cluster.advance(60_000)
@@ -65,7 +65,7 @@ describe('a host behind a router', () => {
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     const [route] = host.agent.view().routes
     assert.deepEqual([route?.state, route?.wrapped], ['installed', 'behind-router'])
-    assert.equal(route?.path?.untested, 'older-agent')
+    assert.equal(route?.path?.untested, 'no-gateway')
     assert.ok(host.agent.view().convergence.converged)
   })
 

@@ -6,16 +6,15 @@ import type {
   Base,
   FeatureStateMachineFactory,
 } from '../../../src/core/agent/feature-state-machine.ts'
-import { defineLineBasedList } from '../../../src/core/lists/list-definition.ts'
 import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
-import { type NodeId, recordUnlessTombstone } from '../../../src/core/records/record.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
 import type { AgentEvent } from '../../../src/core/vocabulary/event.ts'
 import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'
 import { readStoredListLines } from './stored-lines.ts'
 
-const kind = defineLineBasedList({ name: 'test', bytesMax: 1_000 })
+const listName = 'test'
 
 interface Feature {
   readonly lists: Base['lists']
@@ -29,8 +28,8 @@ const features = new Map<NodeId, Feature>()
 const createStateMachine: FeatureStateMachineFactory = ({ config }, { lists }) => {
   const feature: Feature = { lists, known: new Map(), sizes: [] }
   features.set(config.self, feature)
-  lists.openOwnList(kind)
-  lists.subscribe(kind, ({ node, after }) => {
+  lists.openOwnList(listName)
+  lists.subscribe(listName, ({ node, after }) => {
     feature.known.set(node, after)
     feature.sizes.push(allLinesOfList(after).length)
   })
@@ -73,7 +72,7 @@ function set(cluster: TestCluster, host: TestHost, lines: readonly string[], wai
   // A step tells the agent the time, and another lets it act.
   host.push({ type: 'deadline' })
   cluster.settle()
-  const list = featureOf(host).lists.openOwnList(kind)
+  const list = featureOf(host).lists.openOwnList(listName)
   list.set(lines)
   list.publish('urgent')
   host.push({ type: 'deadline' })
@@ -219,7 +218,7 @@ describe('a list', () => {
     set(cluster, a, linesFrom(1, 1_000))
     a.restart()
     assert.deepEqual(
-      allLinesOfList(featureOf(a).lists.openOwnList(kind).current).sort(),
+      allLinesOfList(featureOf(a).lists.openOwnList(listName).current).sort(),
       linesFrom(1, 1_000).sort(),
     )
   })
@@ -317,80 +316,5 @@ describe('a joining node', () => {
     assert.ok(!featureOf(b).lists.isInSync)
     cluster.advance(2_000)
     assert.ok(featureOf(b).lists.isInSync)
-  })
-})
-
-describe('beside an agent that knows no pages', () => {
-  const hasText = (host: TestHost) =>
-    recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry)?.extensions !== undefined
-
-  it('lists reach it and come from it, and records lose their texts after its upgrade', () => {
-    const [cluster, a, b] = chain({}, { isLegacyAgent: true })
-    set(cluster, a, linesFrom(0, 3))
-    set(cluster, b, linesFrom(3, 3))
-    assert.deepEqual([known(b, a), known(a, b)], [linesFrom(0, 3), linesFrom(3, 3)])
-    b.restart({ isLegacyAgent: false })
-    cluster.connect(a, b)
-    cluster.advance(3_000)
-    set(cluster, a, linesFrom(0, 4))
-    assert.deepEqual([known(b, a), known(a, b)], [linesFrom(0, 4), linesFrom(3, 3)])
-    assert.deepEqual([hasText(a), featureOf(a).sizes], [false, [3]])
-  })
-
-  it('a text that is the whole list needs no request', () => {
-    const [cluster, , b] = chain({ isLegacyAgent: true }, {})
-    for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
-    const c = cluster.startHost(testNode(50), {
-      stateMachines: [createStateMachine],
-      hasSeeds: true,
-    })
-    cluster.connect(b, c)
-    cluster.advance(10_000)
-    assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])
-  })
-
-  it('a host that is upgraded again prefers its stored records to the pages from before', () => {
-    const [cluster, a, b] = chain({}, {})
-    set(cluster, a, linesFrom(0, 3), 5_000)
-    b.restart({ isLegacyAgent: true })
-    cluster.connect(a, b)
-    cluster.advance(3_000)
-    for (const first of [10, 20]) set(cluster, a, linesFrom(first, 3), 70_000)
-    b.restart({ isLegacyAgent: false })
-    cluster.advance(10)
-    assert.deepEqual(known(b, a), linesFrom(20, 3))
-  })
-
-  it('records get their texts back when it returns', () => {
-    const [cluster, a, b] = chain({}, {})
-    set(cluster, a, linesFrom(0, 3))
-    b.restart({ isLegacyAgent: true })
-    cluster.connect(a, b)
-    cluster.advance(1_000)
-    assert.deepEqual(known(b, a), linesFrom(0, 3))
-  })
-
-  it('the text stands in at once where it is the only link, and the whole list follows its upgrade', () => {
-    const [cluster, a, b, c] = chain({}, { isLegacyAgent: true }, {})
-    set(cluster, a, linesFrom(0, 1_000))
-    assert.deepEqual([known(c, a), known(b, a).length], [known(b, a), 15])
-    set(cluster, a, linesFrom(1, 1_000), 60_000)
-    assert.deepEqual(known(c, a), linesFrom(1, 15).sort())
-    assert.deepEqual(
-      [c.problems('lists-missing'), c.agent.view().convergence.digestsEqual],
-      [[], true],
-    )
-    b.restart({ isLegacyAgent: false })
-    for (const other of [a, c]) cluster.connect(b, other)
-    set(cluster, b, [], 3_000)
-    assert.equal(known(c, a).length, 1_000)
-  })
-
-  it('a whole list does not fall back to its text while the pages are on their way', () => {
-    const [cluster, , b, c] = chain({ isLegacyAgent: true }, {}, {})
-    set(cluster, b, linesFrom(0, 1_000), 500)
-    const from = featureOf(c).sizes.length
-    set(cluster, b, linesFrom(500, 1_000), 3_000)
-    assert.deepEqual(featureOf(c).sizes.slice(from), [1_000])
   })
 })

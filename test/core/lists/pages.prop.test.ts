@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { InvertedIndex } from '../../../src/core/lists/inverted-index.ts'
-import { defineLineBasedList } from '../../../src/core/lists/list-definition.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -27,7 +26,7 @@ const lines = fc.uniqueArray(line, { selector: keyOfLine, maxLength: 150, size: 
 const listOf = (all: readonly string[]) =>
   replaceAllLinesOfList(emptyPagedList, all, truncatedSha256)
 const ownList = () =>
-  new PublishedContainerList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyPagedList, {
+  new PublishedContainerList('test', emptyPagedList, {
     hash: truncatedSha256,
     changed: () => undefined,
   })

@@ -41,15 +41,6 @@ it('both hosts list the same tunnels in the same order', () => {
   )
 })
 
-it('the tunnel to an older agent is the one that it expects', () => {
-  fc.assert(
-    fc.property(host(1), host(2), (a, { paths: _, ...older }) => {
-      fc.pre([a, older].every(({ nextHops }) => nextHops.some(({ family }) => family === 4)))
-      assert.match(listed(4, a, older), /^10.1.0.1 10.2.0.1 /)
-    }),
-  )
-})
-
 /** All sites have the same private network. */
 const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
   fc

@@ -21,11 +21,9 @@ import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/a
 import type { TestHost } from '../../core/agent/harness.ts'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import {
-  c,
   findContainerInAppliedPolicy,
   hostOptionsWithPolicyFeature,
   isConnectionAllowed,
-  makeRecordWithProjectMembers,
   runContainer,
   startHostPair,
   stopContainer,
@@ -242,14 +240,6 @@ test('other hosts see the least ready container of a service, and the service it
   assert.equal(stateWith([{ state: 'healthy' }, { state: 'failed', isOneOff: true }]), 'healthy')
   assert.equal(stateWith(undefined), 'healthy')
   assert.equal(stateWith([{ state: 'healthy', declaration: undefined }]), 'stopped')
-})
-
-test('networks count as unprotected beside an older agent', () => {
-  const { cluster, h1 } = startCluster()
-  assert.equal(composeOf(h1).whyUnprotected(), undefined)
-  h1.receive(makeRecordWithProjectMembers(c, '172.20.0.0/22', 'workloads'))
-  cluster.advance(100)
-  assert.match(composeOf(h1).whyUnprotected() ?? '', /too old on .*upgrade/)
 })
 
 test('a label that cannot be read confines its container in both directions', () => {

@@ -54,11 +54,11 @@ test("a change of another host's members replaces it within a second", () => {
   const fast = startHostWithContainer()
   const publish = (members: string, seqno: number) =>
     fast.host.receive(makeRecordWithProjectMembers(testNode(2), '172.16.4.0/22', members, seqno))
-  publish('projects 172.16.4.2\n@shop 0', 1)
+  publish('172.16.4.2 @shop', 1)
   fast.advance(3_000)
   const before = fast.flowtable
   assert.equal(isConnectionAllowed(fast.host, 'web.shop', '172.16.4.2'), true)
-  publish('projects', 2)
+  publish('', 2)
   assert.equal(fast.countWritesWithin(1_000), 1)
   assert.equal(isConnectionAllowed(fast.host, 'web.shop', '172.16.4.2'), false)
   assert.deepEqual(fast.flowtable, before)

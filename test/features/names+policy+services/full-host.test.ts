@@ -7,6 +7,7 @@ import { encodeSyncMessage } from '../../../src/wire/codec.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { makePool, nodesInIdOrder, parseAddressOrThrow } from '../../core/fixtures.ts'
+import { withContainerDnsNames } from '../policy/core/hosts.ts'
 import {
   factoriesOfFeaturesUnderTest,
   nftTablesOfFeatures,
@@ -83,4 +84,32 @@ test('all 4,093 containers are known on every host, and the last costs no more b
   assert.ok(few > 500 && many < 1.25 * few, `${few} and ${many} bytes`)
   assertKnowsAll(receiver, sender)
   assertKnowsAll(join(2), sender)
+})
+
+test('a host reports each list that is full, until enough containers have gone', () => {
+  const cluster = new TestCluster()
+  const host = cluster.startHost(nodesInIdOrder(1)[0] ?? assert.fail(), {
+    ...options,
+    pools: [makePool('172.16.0.0/12', 20)],
+  })
+  cluster.advance(5_000)
+  const requests = Array.from({ length: 3_000 }, (_, at) => ({
+    ...makeLeaseRequest(`c${at}`, {}),
+    ...withContainerDnsNames({
+      ...serviceBackendFixture(`${'p'.repeat(55)}${at}`).workload,
+      name: Array.from({ length: 3 }, () => `${'n'.repeat(55)}${at}`).join('.'),
+      service: Array.from({ length: 3 }, () => `${'s'.repeat(55)}${at}`).join('.'),
+      aliases: ['a', 'b', 'c', 'd'].map((letter) => `${letter.repeat(60)}.${letter.repeat(60)}`),
+    }),
+  }))
+  const fullLists = () => {
+    cluster.advance(5_000)
+    const codes = host.agent.view().problems.map(({ code }) => code)
+    return codes.filter((code) => code.endsWith('-left-out')).sort()
+  }
+  for (const request of requests) host.command({ type: 'allocate', request })
+  assert.deepEqual(fullLists(), ['members-left-out', 'names-left-out', 'services-left-out'])
+  for (const { attachment } of requests.slice(500))
+    host.command({ type: 'release', attachment, address: undefined })
+  assert.deepEqual(fullLists(), [])
 })

@@ -27,15 +27,14 @@ const agreedMs = 60_000
 
 class ListSwarm extends SimulatedCluster {
   readonly #random: Random
-  readonly #isMixed: boolean
+  readonly #hasRestarts: boolean
   #calmAt = 0
   #containers = 0
 
   constructor(options: SimulatedClusterOptions, seed: number) {
     super(options)
     this.#random = new Random(seed).fork().fork()
-    this.#isMixed = seed % 3 !== 2
-    for (const host of this.hosts) host.isDowngraded = this.#isMixed && this.#random.chance(0.3)
+    this.#hasRestarts = seed % 3 !== 2
     const { settle } = this
     this.settle = (name, withinMs) => {
       // In the end, the cluster must report no more than a new one does.
@@ -61,9 +60,7 @@ class ListSwarm extends SimulatedCluster {
       soon(() => this.#start(host))
       soon(() => this.#changeHealth(host))
       soon(() => this.releaseWithoutWaiting(host))
-      // Each later start of this host uses the other version.
-      if (this.#isMixed && random.chance(0.3)) host.isDowngraded = !host.isDowngraded
-      if (this.#isMixed && random.chance(0.1)) soon(() => this.#restart(host))
+      if (this.#hasRestarts && random.chance(0.1)) soon(() => this.#restart(host))
     }
   }
 

@@ -6,11 +6,9 @@ import type { Label } from '../../../src/core/addresses/workload.ts'
 import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../src/features/names/core/table.ts'
 import {
-  c,
   hostOptionsWithPolicyFeature,
   isConnectionAllowed,
   makeNomadWorkload,
-  makeRecordWithProjectMembers,
   runContainer,
   startHost,
   startHostPair,
@@ -159,43 +157,6 @@ test('letter case in a label counts only while somebody is called exactly so', (
     return isConnectionAllowed(near, 'db', client)
   })
   assert.deepEqual(verdicts, [true, false, true])
-})
-
-test('the list of 2a62183 counts for every project that it may mean', () => {
-  const [cluster, host] = startHost()
-  const servers = [
-    runContainer([cluster, host], 'db.Billing'),
-    runContainer([cluster, host], 'db.billing'),
-    runContainer([cluster, host], 'db', allowing('Billing')),
-  ]
-  const stranger = runContainer([cluster, host], 'db.shop')
-  host.receive(makeRecordWithProjectMembers(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
-  cluster.advance(100)
-  assert.deepEqual(
-    [...servers, stranger].map((server) => isConnectionAllowed(host, server, '172.20.0.2')),
-    [true, true, true, false],
-  )
-})
-
-test('a project that 2a62183 cannot name admits its containers without a project, until their host is upgraded', () => {
-  const [cluster, host] = startHost()
-  const db = runContainer([cluster, host], 'db', makeNomadWorkload('касса'))
-  const verdicts = ['projects', 'workloads'].map((format, at) => {
-    host.receive(
-      makeRecordWithProjectMembers(
-        c,
-        '172.20.0.0/22',
-        `${format} 172.20.0.2\n@blog 1\nweb 0`,
-        at + 1,
-      ),
-    )
-    cluster.advance(100)
-    return ['172.20.0.2', '172.20.0.3'].map((from) => isConnectionAllowed(host, db, from))
-  })
-  assert.deepEqual(verdicts, [
-    [true, false],
-    [false, false],
-  ])
 })
 
 test("an image's starling.allow opens no project, and closes other containers to all whom it does not name", () => {

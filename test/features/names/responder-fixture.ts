@@ -12,7 +12,14 @@ import type { DockerContainersView } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { defaultPool, makeClaim, makePool, makeRecord, testNode } from '../../core/fixtures.ts'
+import {
+  defaultPool,
+  makeClaim,
+  makeListHeader,
+  makePool,
+  makeRecord,
+  testNode,
+} from '../../core/fixtures.ts'
 
 export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
@@ -42,15 +49,17 @@ export function createDnsResponderFixture(
   })
   cluster.advance(5_000)
   let seqno = 0
+  let previous = ''
   const receive = (text: string) => {
     seqno += 1
     const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => makeClaim(text))
     const more = {
       pools,
       claims,
-      extensions: [['names', text] as const],
+      lists: [makeListHeader('names', text, previous)],
       version: { incarnation: 1, seqno },
     }
+    previous = text
     host.receive(testNode(2).signer(makeRecord(testNode(2), more)))
     cluster.settle()
   }

@@ -1,25 +1,30 @@
 /** Takes over the rules that 0.4.0 has added to firewalld, which its own list names only in part. */
 
 import assert from 'node:assert/strict'
-import { basename } from 'node:path'
+import { cp } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { withLab } from '../../e2e/lab.ts'
-import { DockerHost, makePackages } from '../docker-host.ts'
+import { projectRoot } from '../../project-root.ts'
+import { DockerHost, makeOwnPackage } from '../docker-host.ts'
 
-const lastReleaseWithoutJournal = '09e0612'
+/** What 0.4.0 has written for `up --open-firewall --open-forward=false --allow-from 10.9.0.0/16 --dns-resolver none`. */
+const storedEtc = join(projectRoot, 'test/released/0.4.0-09e0612/etc-with-firewalld')
 
 test('the journal takes over from a release without one', (t) =>
   withLab('no-journal', async (lab) => {
-    const packages = await makePackages(lab, lastReleaseWithoutJournal)
-    assert.equal(packages.length, 2, 'this clone lacks the release: run git fetch --unshallow')
-    const [own, released] = packages.map((file) => `apt install -y ./${basename(file)}`)
-    const host = await DockerHost.createOn(await lab.addHost(), packages, 'firewalld')
+    const host = await DockerHost.createOn(
+      await lab.addHost(),
+      [await makeOwnPackage(lab)],
+      'firewalld',
+    )
     await using _host = { [Symbol.asyncDispose]: () => host.remove() }
     await host.boot()
     const saved = 'cat /etc/firewalld/policies/*.xml /etc/firewalld/zones/*.xml 2>&1 || true'
-    await host.sh(`${released}
-      starling up --open-firewall --open-forward=false --allow-from 10.9.0.0/16 --dns-resolver none
-      ${own}; starling status --wait`)
+    await host.sh('apt install -y ./starling_*.deb')
+    await cp(storedEtc, host.outerPathOf('/etc'), { recursive: true })
+    await host.sh(`chmod -R go= /etc/starling; firewall-cmd --reload
+      systemctl enable --now starling; starling status --wait`)
 
     await t.test('a dry run names the port that it would close', async () => {
       assert.match(

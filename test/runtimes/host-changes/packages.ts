@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { makeDeb } from '../../../packaging/debian.ts'
 import {
   checkOutEarlierVersion,
-  commitOfVersion050,
+  latestReleaseCommit,
 } from '../../../simulations/chaos/earlier-version.ts'
 import type { Lab } from '../../../simulations/lab/lab.ts'
 import { projectRoot } from '../../project-root.ts'
@@ -16,12 +16,12 @@ import { packageOptions } from '../docker-host.ts'
 export async function findSources(): Promise<Record<'new' | 'old', string>> {
   const { AGAINST } = process.env
   const own = AGAINST ? await checkOutEarlierVersion(AGAINST) : projectRoot
-  const released = await checkOutEarlierVersion(commitOfVersion050)
+  const released = await checkOutEarlierVersion(latestReleaseCommit)
   assert.ok(own && released, 'this clone lacks the release: run git fetch --unshallow')
   return { new: own, old: released }
 }
 
-/** Returns the paths of `new.deb` and `old.deb`, which is 0.5.0. */
+/** Returns the paths of `new.deb` and `old.deb`, which is the latest release. */
 export async function buildPackages({ directory }: Lab): Promise<string[]> {
   const files: string[] = []
   for (const [name, project] of Object.entries(await findSources())) {

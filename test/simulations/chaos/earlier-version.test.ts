@@ -7,17 +7,17 @@ import { test } from 'node:test'
 import { lockOf } from '../../../packaging/lock.ts'
 import {
   checkOutEarlierVersion,
-  commitsOfPastReleases,
+  latestReleaseCommit,
 } from '../../../simulations/chaos/earlier-version.ts'
 import { projectRoot } from '../../project-root.ts'
 
-test('the oldest release is built once, with the packages of its own lock file', async (t) => {
-  const oldest = commitsOfPastReleases.at(-1) ?? assert.fail()
-  const checkout = await checkOutEarlierVersion(oldest)
+test('the latest release is built once, with the packages of its own lock file', async (t) => {
+  const checkout = await checkOutEarlierVersion(latestReleaseCommit)
   if (!checkout) return t.skip('the released version is not in the history of this clone')
   assert.ok(!realpathSync(join(checkout, 'node_modules')).startsWith(`${projectRoot}/`))
+  // An entry without a version is a link.
   const locked = [...(await lockOf(checkout))].filter(
-    ([path, { dev, optional }]) => path && !dev && !optional,
+    ([path, { version, dev, optional }]) => path && version && !dev && !optional,
   )
   assert.ok(locked.length > 0)
   for (const [path, { version }] of locked) {
@@ -26,6 +26,6 @@ test('the oldest release is built once, with the packages of its own lock file',
   }
   const builtAt = () => statSync(join(checkout, 'dist/starling.js')).mtimeMs
   const before = builtAt()
-  assert.equal(await checkOutEarlierVersion(oldest.slice(0, 7)), checkout)
+  assert.equal(await checkOutEarlierVersion(latestReleaseCommit.slice(0, 7)), checkout)
   assert.equal(builtAt(), before)
 })

@@ -6,7 +6,7 @@ import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import { families } from '../../../core/kernel/tables/table.ts'
 import { hostPath } from '../../../ports/host-path.ts'
 import { readFileOrEmpty } from '../config-files.ts'
-import { isConfiguredAsRouter, isForwardingSetByOurSysctlFile } from './host-settings.ts'
+import { isConfiguredAsRouter } from './host-settings.ts'
 
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
@@ -73,37 +73,20 @@ export function switchForwardingOff(family: Family): void {
   if (family === 4) writeFileSync(redirectsPath, acceptsRedirects)
 }
 
-/** Every version sets `accept_ra` to 2 when it switches IPv6 forwarding on. */
-const hasAgentEnabledIpv6Forwarding = (): boolean =>
-  readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
-
 /** Returns the families without a marker in which starling has switched forwarding on, or is about to. */
 export const findUnrecordedChanges = ({ pools, policy }: DesiredForwardRules): Family[] =>
   families.filter(
     (family) =>
       readSavedForwardingChange(family) === 'none' &&
       ((policy?.switchedOn.includes(family) && !isForwardingOff(family)) ||
-        isForwardingSetByOurSysctlFile(family) ||
         (policy?.hasTraffic &&
           isForwardingOff(family) &&
           pools.some(({ prefix }) => prefix.family === family))),
   )
 
-/**
- * Records that starling enabled IP forwarding, if nothing else explains why forwarding is on. This is needed after an
- * upgrade from version 0.2.0, which enabled forwarding without recording the change.
- */
-export function inferWhoEnabledForwarding(): void {
-  for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const))
-    if (readSavedForwardingChange(family) === 'none' && isOnWithoutOperator(family))
-      recordForwardingChange(family, 'switched-on')
-}
-
 /** Returns the address families for which forwarding is enabled only because of starling. */
 export const familiesWhereAgentEnabledForwarding = (): Family[] =>
-  families
-    .filter((v) => readSavedForwardingChange(v) !== 'none' || isForwardingSetByOurSysctlFile(v))
-    .filter(isOnWithoutOperator)
-
-const isOnWithoutOperator = (family: Family): boolean =>
-  !isForwardingOff(family) && !isConfiguredAsRouter(family)
+  families.filter(
+    (v) =>
+      readSavedForwardingChange(v) !== 'none' && !isForwardingOff(v) && !isConfiguredAsRouter(v),
+  )

@@ -6,8 +6,6 @@ import type { Family } from '../../../core/ip/address.ts'
 import { hostPath } from '../../../ports/host-path.ts'
 import { findFiles, readFileOrEmpty, readWithoutComments } from '../config-files.ts'
 
-const ownSysctlFileName = '50-starling.conf'
-
 /** The common places besides sysctl.d where an operator enables forwarding at boot. */
 const bootConfigGlobs = [
   '{etc,run}/systemd/network/{*.network,*.d/*.conf}',
@@ -40,12 +38,6 @@ export function isConfiguredAsRouter(family: Family, root = hostPath('/')): bool
     texts.some((text) => patterns.some((pattern) => pattern.test(text)))
   )
 }
-
-/** A host may still have an edited copy of the file of version 0.2.0, which enabled forwarding. */
-export const isForwardingSetByOurSysctlFile = (family: Family, root = hostPath('/')): boolean =>
-  enableForwardingPattern(family).test(
-    readWithoutComments(join(root, 'etc/sysctl.d', ownSysctlFileName)),
-  )
 
 /** False if dockerd is configured to leave forwarding or the policy alone. */
 export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
@@ -86,7 +78,6 @@ function isForwardingSetBySysctls(family: Family, root: string): boolean {
     findFiles([`${folder}/sysctl.d/*.conf`], root),
   )
   const byName = new Map(paths.map((path) => [basename(path), path]))
-  byName.delete(ownSysctlFileName)
   if (!byName.has('99-sysctl.conf')) byName.set('99-sysctl.conf', join(root, 'etc/sysctl.conf'))
   const text = [...byName]
     .sort()

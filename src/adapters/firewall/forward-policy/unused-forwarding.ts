@@ -11,11 +11,7 @@ import {
   switchForwardingOff,
 } from './forwarding-change.ts'
 import { ifindexOf, listBridges, networksOf, readSourceNatRules } from './guest-bridges.ts'
-import {
-  isDockerPossiblyRunning,
-  isForwardingSetByOurSysctlFile,
-  linksWithGlobalIpv6Address,
-} from './host-settings.ts'
+import { isDockerPossiblyRunning, linksWithGlobalIpv6Address } from './host-settings.ts'
 
 /**
  * Sorts the families in which only starling is known to have switched forwarding on. A program that needs forwarding
@@ -27,7 +23,7 @@ export async function classifyForwarding(
 ): Promise<Partial<Record<'unused' | 'inherited', Family[]>>> {
   // Docker's forwarding, and that behind a policy of ours, goes with the policy of FORWARD.
   const families = familiesWhereAgentEnabledForwarding()
-    .filter((v) => readSavedForwardingChange(v) !== 'limited' && !isForwardingSetByOurSysctlFile(v))
+    .filter((v) => readSavedForwardingChange(v) !== 'limited')
     .filter((v) => v === 6 || !isDockerPossiblyRunning())
   if (families.length === 0) return {}
   const bridges = await listBridges()

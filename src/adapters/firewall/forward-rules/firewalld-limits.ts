@@ -16,7 +16,7 @@ import { firewalldTableName } from '../nft-chains.ts'
 import { withoutAgents } from './own-chains.ts'
 import type { FirewallSnapshot } from './snapshot.ts'
 
-/** Docker's policy, and the one that `--open-firewall` of earlier versions has added. */
+/** Docker's policy, and `starling-in`, which a host may still have. To overlook either would open the host. */
 const policiesThatAdmitAnybody = ['docker-forwarding', 'starling-in'].map(chainOfPolicy)
 
 /** Each named source costs up to 256 evaluations for each interface. */

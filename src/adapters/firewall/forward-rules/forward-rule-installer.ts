@@ -22,7 +22,7 @@ import { TableMissingError, type TableWriteOutcome } from '../managed-nft-table.
 import { firewalldTableName } from '../nft-chains.ts'
 import { type FirewallCommandRunner, ProgramError, runProgram } from '../program.ts'
 import { assumeStrictestLimits } from './firewalld-limits.ts'
-import { noChains, type OwnChains, shortcutRule } from './own-chains.ts'
+import { noChains, type OwnChains } from './own-chains.ts'
 import { planChanges, type TableChange } from './plan.ts'
 import { planTable } from './plan-table.ts'
 import { type FirewallSnapshot, namingTable, readFirewallSnapshot } from './snapshot.ts'
@@ -125,18 +125,6 @@ export class ForwardRuleInstaller {
     await this.#options.writeTable(undefined)
     throwFirst(policy ? failuresOfPolicy(snapshot, []) : snapshot.failures)
     return changes.flatMap((each) => each.policy ?? [])
-  }
-
-  /** The next agent may be a version that would take the shortcut for a rule of the operator. */
-  async removeShortcuts(): Promise<void> {
-    const { write = runProgram } = this.#options
-    for (const [key, { jumps }] of this.#written)
-      if (jumps.some(({ rule }) => rule === shortcutRule))
-        // The command fails if another program has removed the rule.
-        await write(
-          [key.replace(/ .*/, '-restore'), '--noflush', '-w', '5'],
-          `*filter\n-D DOCKER-USER ${shortcutRule}\nCOMMIT\n`,
-        ).catch(() => undefined)
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */

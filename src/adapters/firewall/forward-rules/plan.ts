@@ -71,11 +71,8 @@ function planIptablesChange(
     const ofPolicy = { name, variant, facts, routerFamilies }
     const plan = state ? planPolicy(ofPolicy, state) : planPolicyRemoval(ofPolicy)
     const passChain = passChainName(name)
-    // Earlier versions have helper chains, whose names begin with that of the pass chain.
     if (plan.pass && !(isGuess && variant.filter.chains.has(passChain)))
-      lines.push(
-        ...iptablesScriptFor(variant.filter, (chain) => chain.startsWith(passChain), plan.pass),
-      )
+      lines.push(...iptablesScriptFor(variant.filter, (chain) => chain === passChain, plan.pass))
     if (plan.policy) lines.push(`-P FORWARD ${plan.policy}`)
     policy = { ...plan, family: variant.family }
   }

@@ -91,13 +91,6 @@ export const forwardTable: NftTableDefinition<ForwardTableState> = {
   contents: buildForwardTable,
 }
 
-/** Earlier versions wrote this table. The agent removes it once `forwardTable` has taken over. */
-export const formerDockerTable: NftTableDefinition<ForwardTableState> = {
-  ...forwardTable,
-  name: 'dockerNetworks',
-  suffix: '-docker',
-}
-
 function buildForwardTable(state: ForwardTableState): NftTableContents {
   const { cluster, remoteSubnets, subnets, announced, poolRanges, allowFrom = [] } = state
   const sets = buildNftPrefixSets({

@@ -87,7 +87,7 @@ export const hostChainBases = {
   prerouting: 'type filter hook prerouting priority -300',
   /** After the operator's rules. */
   input: 'type filter hook input priority 300',
-  /** Before the operator's rules in the table `raw`, and before the chains of an earlier version. */
+  /** Before the operator's rules in the table `raw`. */
   output: 'type filter hook output priority -302',
 } as const
 

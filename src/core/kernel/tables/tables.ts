@@ -1,7 +1,7 @@
 /** The core agent's nftables tables. Tables that belong to optional features are not included. */
 
 import { trafficActivityTable } from './activity.ts'
-import { type ForwardTableState, formerDockerTable, forwardTable } from './forward.ts'
+import { type ForwardTableState, forwardTable } from './forward.ts'
 import { type DesiredKillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
@@ -13,7 +13,6 @@ export const baseNftTables: readonly NftTableDefinition[] = [
   killSwitchTable,
   trafficActivityTable,
   forwardTable,
-  formerDockerTable,
 ]
 
 /**

@@ -47,7 +47,7 @@ export class ContainerHooks implements ProxyHooks {
     this.#deps = deps
   }
 
-  /** Declares the existing containers, in case the agent has lost its state or is of a newer version than they are. */
+  /** Declares the existing containers, in case the agent has lost its state. */
   existingDeclarations(): Omit<Declarations, 'add'> {
     const { plan, docker } = this.#deps
     const all = docker.containers.flatMap((container): Declarations[] => {

@@ -101,10 +101,6 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
       ]),
     ),
     foreignNames: neighbours.flatMap(chosenNamesOf),
-    formerViews: containers
-      .filter(isOurs)
-      .flatMap((each) => listedDeclarationOf(each) ?? [])
-      .filter(({ hasLocalAliases, hasNetworkDomain }) => hasLocalAliases && !hasNetworkDomain),
     sharedNetworks: containers.filter(keepsItsNetworks).flatMap(networksOf),
   }
 }

@@ -13,14 +13,12 @@ import type {
   FeatureStateMachine,
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
 import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { formatShortList } from '../../../core/text/format-list.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import {
   type ContainerKind,
@@ -30,7 +28,7 @@ import {
 } from '../../offers.ts'
 import { Directory, type Member, type Placement } from './directory.ts'
 import {
-  composeListDefinition,
+  composeListName,
   formatMemberLines,
   isServiceLine,
   labelReaders,
@@ -114,11 +112,9 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     this.#directory = new Directory(base)
     this.#compareTimer = context.createTimer('compose', () => this.#compareWithOtherHosts())
     base.ipam.setReturnExpectation(({ mac }) => this.#local.declaredMacs.has(mac))
-    this.#list = base.lists.openOwnList(composeListDefinition)
-    // Other nodes tell by the list that this agent knows declared networks.
-    this.#list.isPublishedWhenEmpty = true
+    this.#list = base.lists.openOwnList(composeListName)
     this.#serviceLines = allLinesOfList(this.#list.current).filter(isServiceLine)
-    base.lists.subscribe(composeListDefinition, ({ node, after }) => {
+    base.lists.subscribe(composeListName, ({ node, after }) => {
       this.#directory.index.update(node, after)
       this.#announceChange()
     })
@@ -203,17 +199,10 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
 
   /** Says why declared networks would protect nothing, and what helps. */
   whyUnprotected(): string | undefined {
-    const { featureViews, staged, cluster } = this.#base
+    const { featureViews, staged } = this.#base
     const fix = 'run starling set isolate=projects on all hosts'
     if (featureViews.isolate !== 'projects') return `this host does not isolate: ${fix}`
-    if (staged.isWaiting('isolate')) return `not all hosts isolate yet: ${fix}`
-    const older = cluster.records
-      .records()
-      .flatMap((record) =>
-        publishesContainerList(record, composeListDefinition) ? [] : record.name,
-      )
-    if (older.length === 0) return undefined
-    return `the agent is too old on ${formatShortList(older.sort())}: upgrade starling there, and ${fix}`
+    return staged.isWaiting('isolate') ? `not all hosts isolate yet: ${fix}` : undefined
   }
 
   /** True if Docker's local aliases give the project's members the same answers as the agent. */
@@ -222,8 +211,7 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     if (
       !this.isComplete ||
       members.length === 0 ||
-      members.some((each) => mayBeServiceBackend(each)) ||
-      new Set(members.map((each) => declarationOf(each)?.hasNetworkDomain)).size > 1
+      members.some((each) => mayBeServiceBackend(each))
     )
       return false
     const declarations = members.flatMap((member) => declarationOf(member) ?? [])

@@ -14,11 +14,10 @@
 import { declarationOf, spanningNetworksOf } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
-import { defineListWithoutText } from '../../../core/lists/list-definition.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 
-export const composeListDefinition = defineListWithoutText('compose')
+export const composeListName = 'compose'
 
 const encode = (text: string): string => encodeURIComponent(text.toWellFormed())
 

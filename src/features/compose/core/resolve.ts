@@ -52,7 +52,7 @@ function isLastChanceBeforeDocker({ name: asked, client }: MemberNameQuery, name
   if (!declaration || asked === name || declaration.maskedNames?.includes(name)) return false
   // After a refusal, glibc skips the remaining search domains.
   const isRefusedOutside = isInternalOnly(declaration) && !declaration.hasOwnDns
-  return isRefusedOutside || !declaration.hasNetworkDomain || asked.endsWith(closingDomain)
+  return isRefusedOutside || asked.endsWith(closingDomain)
 }
 
 /** The first network that has the name answers. The result is empty if the name's hosts are down. */

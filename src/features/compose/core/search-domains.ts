@@ -17,9 +17,8 @@ import { fnv1a } from '../../../core/text/fnv1a.ts'
 export const agentDomain = `anywhere.${localAliasDomain}`
 export const closingDomain = `last.${localAliasDomain}`
 
-/** `view` is the name of a network. For a container of version 0.4.0, it is all its networks and links. */
-export const localDomainOf = (project: string, ...view: string[]): string =>
-  `${(fnv1a([project, ...view].join(' ')) >>> 0).toString(16).padStart(8, '0')}.${localAliasDomain}`
+export const localDomainOf = (project: string, network: string): string =>
+  `${(fnv1a(`${project} ${network}`) >>> 0).toString(16).padStart(8, '0')}.${localAliasDomain}`
 
 /** Returns the names that Docker answers with this container for everyone on starling's network, but for generated ones. */
 export function namesInDocker(workload: Workload): string[] {

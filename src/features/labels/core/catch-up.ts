@@ -4,12 +4,12 @@
  */
 
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { isAgentOrHostDown, isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
+import { publishesContainerList } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { labelListDefinition } from './list.ts'
+import { labelListName } from './list.ts'
 
 /** A host that never sends its list, or a Docker that never answers, must not keep all other containers from a proxy. */
 const waitMsMax = 30_000
@@ -66,12 +66,11 @@ export class CatchUp {
     const { lists, liveness, peers } = this.#base
     const { origin } = record
     if (origin === this.#context.config.self || this.isHostGone(origin)) return false
-    if (!publishesContainerList(record, labelListDefinition)) return false
+    if (!publishesContainerList(record, labelListName)) return false
     // Without a peer, the stored list of an agent that is down is the best that there is.
     const isRecordCurrent =
       peers.hasCaughtUp || (peers.size === 0 && isAgentOrHostDown(liveness.stateOf(origin)))
-    if (isRecordCurrent && lists.hasDeliveredList(record, labelListDefinition))
-      this.#current.add(origin)
+    if (isRecordCurrent && lists.hasDeliveredList(record, labelListName)) this.#current.add(origin)
     return !this.#current.has(origin)
   }
 

@@ -12,10 +12,9 @@
 import type { Label } from '../../../core/addresses/workload.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { defineListWithoutText } from '../../../core/lists/list-definition.ts'
 import { keyOfLine } from '../../../core/lists/pages.ts'
 
-export const labelListDefinition = defineListWithoutText('labels')
+export const labelListName = 'labels'
 
 /** Limits a container's labels, as JSON. A change of one container still fits into its node's record. */
 export const labelBytesMax = 8_192

@@ -3,9 +3,9 @@
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../../core/lists/list-definition.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
+import { publishesContainerList } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
@@ -13,7 +13,7 @@ import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { SharedLabelsView } from '../../offers.ts'
 import { CatchUp } from './catch-up.ts'
 import { Directory, type ListedContainer } from './directory.ts'
-import { formatReaderLine, formatRefusalLine, isUnderPrefix, labelListDefinition } from './list.ts'
+import { formatReaderLine, formatRefusalLine, isUnderPrefix, labelListName } from './list.ts'
 import {
   describeLocalContainer,
   findImageLabels,
@@ -83,11 +83,11 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     const { isHostGone } = this.#catchUp
     this.#directory = new Directory({ cluster: base.cluster, selects: this.selects, isHostGone })
     this.#readerTimer = context.createTimer('label-readers', () => this.#checkReaders())
-    this.#list = base.lists.openOwnList(labelListDefinition)
+    this.#list = base.lists.openOwnList(labelListName)
     // Other nodes tell by the list that this one shares labels.
     this.#list.isPublishedWhenEmpty = true
     this.#directory.update(context.config.self, this.#list.current)
-    base.lists.subscribe(labelListDefinition, ({ node, after }) => {
+    base.lists.subscribe(labelListName, ({ node, after }) => {
       this.#directory.update(node, after)
       this.#announceChange()
     })
@@ -109,7 +109,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     const { self } = this.#context.config
     return this.#base.cluster.records
       .records()
-      .filter((each) => each.origin !== self && !publishesContainerList(each, labelListDefinition))
+      .filter((each) => each.origin !== self && !publishesContainerList(each, labelListName))
       .map(({ name }) => name)
       .sort()
   }

@@ -8,10 +8,9 @@ import { isDnsName, maxDnsNameLength } from '../../../core/addresses/dns-names.t
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { defineLineBasedList } from '../../../core/lists/list-definition.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export const dnsNameListDefinition = defineLineBasedList({ name: 'names', bytesMax: 12_288 })
+export const dnsNameListName = 'names'
 
 export interface ContainerWithDnsNames {
   readonly addresses: readonly Address[]

@@ -1,6 +1,6 @@
 /** Publishes the DNS names of this host's containers, and looks up container names across the cluster. */
 
-import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
@@ -18,7 +18,7 @@ import { DnsRedirector } from './dns-redirector.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
-  dnsNameListDefinition,
+  dnsNameListName,
   extractNamesAndSuffixes,
   formatDnsNameLines,
   lineContainsDnsName,
@@ -54,8 +54,8 @@ class Names implements FeatureStateMachine, ContainerNamesView {
     this.#context = context
     this.#base = base
     this.#redirect = new DnsRedirector(context, base.kernel)
-    this.#list = base.lists.openOwnList(dnsNameListDefinition)
-    base.lists.subscribe(dnsNameListDefinition, ({ node, after }) => {
+    this.#list = base.lists.openOwnList(dnsNameListName)
+    base.lists.subscribe(dnsNameListName, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
@@ -195,10 +195,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   readonly #isHostGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.stateOf(node))
 
   #publishOwnNames(): void {
-    // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
-    const { added } = this.#list.set(
-      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatDnsNameLines),
-    )
+    const { added } = this.#list.set(fastFlatMap(this.#base.ipam.containers, formatDnsNameLines))
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'normal' : 'low')
     this.#index.update(this.#context.config.self, this.#list.current)

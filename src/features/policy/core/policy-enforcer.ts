@@ -16,8 +16,11 @@ import {
   type Prefix,
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
-import { publishesContainerList } from '../../../core/lists/list-definition.ts'
-import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
+import {
+  hasUnderlayChanged,
+  publishesContainerList,
+  recordUnlessTombstone,
+} from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
@@ -28,7 +31,7 @@ import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { EnforcedPolicy } from '../../offers.ts'
 import type { AddressGroups } from './allowed/address-groups.ts'
 import { allowedPorts, type ContainerNetworkPolicy } from './allowed/network-policy.ts'
-import { legacyMembersField } from './fields.ts'
+import { memberListName } from './fields.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
 import { AddressReuseGuard } from './placement/address-reuse-guard.ts'
 import { BridgePortMatcher } from './placement/bridge-port-matcher.ts'
@@ -87,11 +90,7 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
   readonly isLoading?: boolean
   /** Handles an event. Returns true if `computePolicies` must be called again. */
   handle?(event: FeatureEvent): boolean
-  /**
-   * Handles a changed node record. Returns true if `computePolicies` must be called to recompute the containers'
-   * policies.
-   */
-  handleRecordChange(change: RecordChange): boolean
+  handleRecordChange(change: RecordChange): void
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
   computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[]
   /**
@@ -199,9 +198,9 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isInKernel: base.tablesAtStart?.has(policyTable.name) === true,
-      isShownBy: (record) => publishesContainerList(record, legacyMembersField),
+      isShownBy: (record) => publishesContainerList(record, memberListName),
       isReadyHere: () => this.#isReadyToEnforce,
-      isCompatibleWith: (record) => base.lists.hasDeliveredList(record, legacyMembersField),
+      isCompatibleWith: (record) => base.lists.hasDeliveredList(record, memberListName),
       takeEffect: () => this.#scheduleReevaluation(),
     })
   }
@@ -254,7 +253,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
 
   handleRecordChange(change: RecordChange): void {
     this.#gateways.isStale ||= hasUnderlayChanged(change)
-    if (this.source.handleRecordChange(change)) this.#scheduleReevaluation()
+    this.source.handleRecordChange(change)
     // A new Pod may not start until this node has published the Pod's address. Publishing changes this node's record,
     // so check whether any waiting Pod can start now.
     if (change.node === this.#context.config.self) this.#recheckStarts()

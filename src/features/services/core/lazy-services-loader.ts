@@ -9,13 +9,12 @@ import type {
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall-resource.ts'
-import { findContainerListHeader } from '../../../core/lists/container-list-cache.ts'
-import { readLegacyContainerList, recordUnlessTombstone } from '../../../core/records/record.ts'
+import { findContainerListHeader, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
-import { servicesListDefinition } from './list.ts'
+import { servicesListName } from './list.ts'
 import { lanAddressTable, servicesTable } from './table.ts'
 
 declare module '../../../core/vocabulary/event.ts' {
@@ -80,7 +79,7 @@ class LazyServicesLoader implements FeatureStateMachine {
       )
     // Load the feature if this node published services before it restarted. Only the loaded feature can update or
     // withdraw them.
-    if (base.lists.openOwnList(servicesListDefinition).current.size > 0) this.#requestLoad()
+    if (base.lists.openOwnList(servicesListName).current.size > 0) this.#requestLoad()
     base.ipam.watchLeases(({ workload }) => {
       if (mayBeServiceBackend(workload)) this.#requestLoad()
     })
@@ -98,11 +97,7 @@ class LazyServicesLoader implements FeatureStateMachine {
 
   handleRecordChange(change: RecordChange): void {
     const record = recordUnlessTombstone(change.after)
-    if (
-      findContainerListHeader(record, servicesListDefinition.name)?.root ||
-      readLegacyContainerList(record, servicesListDefinition)
-    )
-      this.#requestLoad()
+    if (findContainerListHeader(record, servicesListName)?.root) this.#requestLoad()
     this.#loadedFeature?.handleRecordChange(change)
   }
 

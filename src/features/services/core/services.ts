@@ -14,8 +14,8 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ContainerListChange } from '../../../core/lists/container-list-replicator.ts'
 import { allLinesOfList, diffPagedLists } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
-import { recordUnlessTombstone } from '../../../core/records/record.ts'
-import type { RecordChange } from '../../../core/records/record-map.ts'
+import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
@@ -25,7 +25,7 @@ import { ContainerObservations, type ObservedBridgeState } from './container-obs
 import { ServiceDirectory } from './directory.ts'
 import { serviceDisplayName } from './labels.ts'
 import { LanAddressPlanner, type LanEvent } from './lan/lan-address-planner.ts'
-import { servicesListDefinition } from './list.ts'
+import { servicesListName } from './list.ts'
 import type { ServiceListing } from './listing.ts'
 import { LocalLoadBalancingRules } from './local-load-balancing-rules.ts'
 import {
@@ -36,7 +36,6 @@ import {
 } from './local-service-containers.ts'
 import { LocalServicePublisher } from './local-service-publisher.ts'
 import { ServiceLookup } from './lookup.ts'
-import { NodesThatSupportServices } from './nodes-that-support-services.ts'
 import { ServiceRuleset } from './ruleset.ts'
 import { isInRanges, ServiceAddressRanges } from './service-address-ranges.ts'
 import { ServiceEffectEmitter } from './service-effect-emitter.ts'
@@ -100,7 +99,6 @@ class Services implements FeatureStateMachine {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #nodeSupport: NodesThatSupportServices
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly SecondaryAndPrimaryAddress[] = []
@@ -126,13 +124,9 @@ class Services implements FeatureStateMachine {
     this.#ownContainers = new LocalServiceContainers({ pools, isPolicyEnabled: facts.isolates })
     const ranges = new ServiceAddressRanges(context, base)
     const directory = new ServiceDirectory(ranges.isUsable)
-    const list = base.lists.openOwnList(servicesListDefinition)
-    // Publish this node's list of services even when it is empty. The list's presence tells other nodes that this node
-    // supports services.
-    list.isPublishedWhenEmpty = true
+    const list = base.lists.openOwnList(servicesListName)
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#nodeSupport = new NodesThatSupportServices(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
@@ -173,7 +167,7 @@ class Services implements FeatureStateMachine {
       }),
     }
     this.#timer = context.createTimer('services', () => this.#review())
-    base.lists.subscribe(servicesListDefinition, (change) => this.#handleListChange(change))
+    base.lists.subscribe(servicesListName, (change) => this.#handleListChange(change))
     this.#review()
     context.wake('record')
   }
@@ -198,8 +192,7 @@ class Services implements FeatureStateMachine {
     this.#scheduleReview('own')
   }
 
-  handleRecordChange({ node, after }: RecordChange): void {
-    this.#nodeSupport.update(node, recordUnlessTombstone(after))
+  handleRecordChange(): void {
     this.#scheduleReview()
   }
 
@@ -237,7 +230,10 @@ class Services implements FeatureStateMachine {
    * node with the lowest id, and skips services that another node still publishes.
    */
   #inherit(listings: readonly ServiceListing[]): void {
-    if (!this.#nodeSupport.hasLowestId) return
+    const { cluster, liveness } = this.#base
+    const isLowerAndLive = (node: NodeId) =>
+      node < this.#context.config.self && !isAgentOrHostDown(liveness.stateOf(node))
+    if (cluster.records.members.some(isLowerAndLive)) return
     this.#reevaluateStaleServices()
     for (const listing of listings)
       if (!this.#directory.get(listing.service)) this.#publisher.inherit(listing)
@@ -355,7 +351,6 @@ class Services implements FeatureStateMachine {
         code: 'services-shadowed',
         subnets: uncovered.map(({ text }) => text).sort(),
       },
-      this.#directory.size > 0 && this.#nodeSupport.problem(this.#timer),
       omittedCount > 0 && { code: 'services-left-out', services: omittedCount },
     )
   }

@@ -145,8 +145,7 @@ export class KernelAdapterForLanAddresses {
    * True if the interface lists a service's LAN address before the host's own address. The kernel would then use the
    * service's address as the source of outgoing IPv4 packets.
    *
-   * This order arises if a DHCP client re-adds the host's address, or if a version 0.2.0 agent added the service's
-   * address with scope `link`.
+   * This order arises if a DHCP client re-adds the host's address.
    */
   async #precedesHostAddress({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false

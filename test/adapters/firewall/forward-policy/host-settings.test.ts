@@ -7,7 +7,6 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import {
   isConfiguredAsRouter,
-  isForwardingSetByOurSysctlFile,
   wouldDockerSetDropPolicy,
 } from '../../../../src/adapters/firewall/forward-policy/host-settings.ts'
 
@@ -25,7 +24,6 @@ test('a host is a router in the families that its own files switch on', () => {
     ['etc/sysctl.conf', '#net.ipv4.ip_forward=1\n; net.ipv6.conf.all.forwarding=1', []],
     ['etc/sysctl.conf', '# A router\r\nnet.ipv4.ip_forward=1\r\n', [4]],
     ['etc/sysctl.d/k8s.conf', 'net.ipv4.ip_forward = 0\nnet.ipv6.conf.all.forwarding = 1', [6]],
-    ['etc/sysctl.d/50-starling.conf', 'net.ipv4.ip_forward = 1', []],
     ['etc/systemd/network/lan.network', '[Network]\nIPForward=yes', [4, 6]],
     ['etc/systemd/network/lan.network', '[Network]\nIPMasquerade=yes\nIPv6Forwarding=no', [4]],
     ['etc/network/interfaces', '  post-up echo 1 > /proc/sys/net/ipv4/ip_forward', [4]],
@@ -61,17 +59,6 @@ test('a file counts only while it is in effect', () => {
       expected,
       JSON.stringify(files),
     )
-})
-
-test("the sysctl file of 0.2.0 counts as starling's doing", () => {
-  const read = (root: string) => [
-    isForwardingSetByOurSysctlFile(4, root),
-    isForwardingSetByOurSysctlFile(6, root),
-  ]
-  assert.deepEqual(
-    onHostWith({ 'etc/sysctl.d/50-starling.conf': 'net.ipv4.ip_forward = 1' }, read),
-    [true, false],
-  )
 })
 
 test('Docker would set no policy if its settings forbid it', () => {

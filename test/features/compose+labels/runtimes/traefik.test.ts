@@ -1,12 +1,10 @@
 /** Follows the guide for shared labels with the real Traefik and Prometheus, while a client on the LAN keeps sending requests. */
 
 import assert from 'node:assert/strict'
-import { basename } from 'node:path'
 import { test } from 'node:test'
-import { firstReleaseWithCompose } from '../../../../simulations/chaos/earlier-version.ts'
 import { until } from '../../../../simulations/lab/poll.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { type DockerHost, makePackages } from '../../../runtimes/docker-host.ts'
+import { type DockerHost, makeReleasedPackage } from '../../../runtimes/docker-host.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { adviceFor, eventually } from '../../../runtimes/machine.ts'
 import { startRequests } from '../../../runtimes/requests.ts'
@@ -34,13 +32,13 @@ const labelFlags = (name: string): string =>
 
 test('one Traefik serves the containers of all hosts', (t) =>
   withLab('shared-labels', async (lab) => {
-    const [own = '', released] = await makePackages(lab, firstReleaseWithCompose)
-    if (!released) return t.skip('the released version is not in the history of this clone')
+    const released = await makeReleasedPackage(lab)
     await using site = await ComposeLab.create(lab)
     const h1 = await site.boot('ufw', 5, [await saveProxyPrograms(lab)])
-    const h2 = await site.boot('Docker 20.10', 2, [released])
+    const h2 = await site.boot('Docker 20.10', 2, released ? [released] : [])
     const hosts = [h1, h2] as const
-    await h2.sh(`mv ${basename(own)} own.deb`)
+    await h2.sh('cp starling_*.deb own.deb')
+    if (released) await h2.sh('mv released.deb starling_*.deb')
     await h1.sh(importProxyImages)
     for (const host of hosts) await host.sh('docker tag stand-in nginx')
     await formCluster(hosts, '--isolate')
@@ -75,7 +73,7 @@ test('one Traefik serves the containers of all hosts', (t) =>
       await requests.waitForResult('200 ')
     }
 
-    await t.test('beside an agent that does not know the list', async () => {
+    await t.test('beside a host that shares no labels', async () => {
       await h1.sh(proxiesGuide('By labels'))
       await h1.sh(`docker run -d --name early --network starling ${labelFlags('early')} stand-in`)
       await eventually(h1, listShared, /^early$/)
@@ -86,6 +84,10 @@ test('one Traefik serves the containers of all hosts', (t) =>
       )
       await eventually(h2, 'starling status --cluster')
       await h1.sh('docker rm -f early')
+    })
+
+    const skip = !released && 'the released version is not in the history of this clone'
+    await t.test('that host has the latest release, and is upgraded', { skip }, async () => {
       await h2.sh('dpkg -i own.deb; starling status --wait')
     })
 

@@ -1,11 +1,9 @@
-/** Upgrades the hosts of a project that the first version of `starling compose` has started, one after the other. */
+/** Upgrades the hosts of a project that the latest release has started, one after the other. */
 
 import assert from 'node:assert/strict'
-import { basename } from 'node:path'
 import { test } from 'node:test'
-import { firstReleaseWithCompose } from '../../../../simulations/chaos/earlier-version.ts'
 import { runShellCommand, withLab } from '../../../e2e/lab.ts'
-import { type DockerHost, makePackages } from '../../../runtimes/docker-host.ts'
+import { type DockerHost, makeReleasedPackage } from '../../../runtimes/docker-host.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { ComposeLab, formCluster, outsideAddress } from './hosts.ts'
 import { addressOf, ProjectFolder, serve } from './operator.ts'
@@ -30,13 +28,14 @@ const file = {
 
 test('a project keeps running through an upgrade, with its volumes and addresses', (t) =>
   withLab('spread-upgrade', async (lab) => {
-    const [own = '', released] = await makePackages(lab, firstReleaseWithCompose)
+    const released = await makeReleasedPackage(lab)
     if (!released) return t.skip('the released version is not in the history of this clone')
     await using site = await ComposeLab.create(lab)
     const h1 = await site.boot('Docker 20.10', 2, [released])
     const h2 = await site.boot('ufw', 5, [released])
     const hosts = [h1, h2] as const
-    for (const host of hosts) await host.sh(`mv ${basename(own)} own.deb`)
+    for (const host of hosts)
+      await host.sh('mv starling_*.deb own.deb; mv released.deb starling_released.deb')
     await formCluster(hosts, '--isolate')
     await runShellCommand(
       site.router,
@@ -65,7 +64,6 @@ test('a project keeps running through an upgrade, with its volumes and addresses
     await shop.run(h1, 'up -d')
     assert.deepEqual(await Promise.all(hosts.map(runs)), before)
 
-    // The agent has never been told of these containers.
     await h2.boot()
     await assertAllIsWell()
     await h2.sh('docker restart shop-db-1')
@@ -78,7 +76,6 @@ test('a project keeps running through an upgrade, with its volumes and addresses
 
     await shop.run(h2, 'up -d --force-recreate db')
     await assertAllIsWell()
-    // Only the agent's store still knows the MAC address that the earlier version has drawn.
     await shop.run(h1, 'down')
     await h1.sh('systemctl restart starling; starling status --wait')
     await shop.run(h1, 'up -d')

@@ -1,11 +1,11 @@
-/** Moves hosts from the compose file of 0.3.0 over to `starling up`, as docs/reference/container.md says. */
+/** Moves hosts from the compose file of the latest release over to `starling up`, as docs/reference/container.md says. */
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   checkOutEarlierVersion,
-  commitOfVersion030,
+  latestReleaseCommit,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { projectRoot } from '../../../project-root.ts'
@@ -23,7 +23,7 @@ const key = 'c5'.repeat(32)
 
 test('hosts with the compose file move over, and keep identity, subnet and containers', () =>
   withLab('image-compose', async (lab) => {
-    const sources = await checkOutEarlierVersion(commitOfVersion030)
+    const sources = await checkOutEarlierVersion(latestReleaseCommit)
     assert.ok(sources, 'this clone has the release')
     const files = [
       await saveImages(lab, { starling: projectRoot, [released]: sources }),

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Label } from '../../../../src/core/addresses/workload.ts'
 import type { FeatureStateMachineFactory } from '../../../../src/core/agent/feature-state-machine.ts'
 import { recordUnlessTombstone } from '../../../../src/core/records/record.ts'
-import { labelListDefinition } from '../../../../src/features/labels/core/list.ts'
+import { labelListName } from '../../../../src/features/labels/core/list.ts'
 import { makeLeaseRequest } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { nodesInIdOrder, testNode } from '../../../core/fixtures.ts'
@@ -124,7 +124,7 @@ test('a container whose labels are too long, or find no room, is left out whole 
 test("no line of a peer spoils the list, or names another host's address", () => {
   let publish = (_lines: readonly string[]): void => {}
   const forger: FeatureStateMachineFactory = (_, { lists }) => {
-    const list = lists.openOwnList(labelListDefinition)
+    const list = lists.openOwnList(labelListName)
     publish = (lines) => {
       list.set(lines)
       list.publish('normal')
@@ -219,10 +219,6 @@ for (const [ending, isSent] of [
       describe(h2, site(name))
       cluster.advance(5_000)
     }
-    // An agent before 0.3.0 makes the others put their lists into their records, but not this one.
-    cluster.startHost(testNode(51), { hasSeeds: true, isLegacyAgent: true })
-    cluster.connectAll()
-    cluster.advance(5_000)
     const h3 = cluster.startHost(testNode(50), { ...withTraefik, hasSeeds: true })
     h3.shouldDropEvent = isPagesMessage
     cluster.connectAll()

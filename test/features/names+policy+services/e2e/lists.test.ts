@@ -4,15 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  lastReleaseWithOpenForwarding,
+  latestReleaseCommit,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
-import { fetchProblems, until, withLab } from '../../../e2e/lab.ts'
+import { until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import {
-  assertProblemGetsReported,
   installCniRuntime,
   labelForAutomaticServiceAddress,
   pollUntilResultIs,
@@ -23,7 +22,6 @@ import { PeerForServiceTests } from '../../services/peer.ts'
 
 const full = 1_021
 const startsAtOnce = 32
-const leftOut = ['names-left-out', 'members-left-out', 'services-left-out']
 
 /** Gives a host leases as for groups of Nomad jobs. They have no namespaces, which would take minutes to make. */
 async function fill(host: LabHost, netns: string, count: number): Promise<void> {
@@ -60,7 +58,7 @@ async function countsOn(host: LabHost): Promise<Record<'names' | 'members' | 'se
 
 test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
-    const released = await buildEarlierVersion(lastReleaseWithOpenForwarding)
+    const released = await buildEarlierVersion(latestReleaseCommit)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const crowded = await lab.addHost()
     const link = await lab.addHost()
@@ -96,46 +94,32 @@ test('the lists of a full host', (t) =>
     for (const peer of callers) await pollUntilResultIs(() => peer.respondingServers(service), 'db')
     await pollUntilResultIs(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
     await assertCalls()
-    const restart = async (host: LabHost, flags = options, program?: string) => {
+    const restart = async (host: LabHost, flags = options) => {
       await host.stopAgent()
       const after = host.logLines.length
-      await host.startAgent(flags, program)
+      await host.startAgent(flags)
       await host.waitForNote('in-sync', { after })
     }
 
-    await t.test('are cut for a released agent, and behind it', async () => {
-      // With isolation, each start would wait for its rules, which takes minutes in all.
-      await restart(crowded, options.with(-1, 'off'))
-      await fill(crowded, `/run/netns/${db.namespace}`, full)
-      await restart(crowded)
-      for (const code of leftOut)
-        await assertProblemGetsReported(crowded, code, /too long for them/)
-      await until('the host behind it knows at least as much', async () => {
-        const [ofLink, ofFar] = await Promise.all([countsOn(link), countsOn(far)])
-        return ofLink.services > 50 && ofLink.services < full && ofFar.services >= ofLink.services
-      })
-      await assertCalls()
-    })
-
-    await t.test('are whole on every host after its upgrade, which breaks no call', async () => {
-      await restart(link)
+    const waitForWholeLists = () => {
       const all = { names: full, members: full, services: full }
-      await until('all hosts know all containers', async () => {
+      return until('all hosts know all containers', async () => {
         await assertCalls()
         const counts = await Promise.all([countsOn(link), countsOn(far)])
         return counts.every((each) => JSON.stringify(each) === JSON.stringify(all))
       })
-      const codes = [...(await fetchProblems(crowded)).keys()]
-      assert.deepEqual(
-        codes.filter((code) => leftOut.includes(code)),
-        [],
-      )
+    }
+
+    await t.test('are whole on the released agent, and behind it', async () => {
+      // With isolation, each start would wait for its rules, which takes minutes in all.
+      await restart(crowded, options.with(-1, 'off'))
+      await fill(crowded, `/run/netns/${db.namespace}`, full)
+      await restart(crowded)
+      await waitForWholeLists()
     })
 
-    await t.test('reach the released agent again when it returns', async () => {
-      await restart(link, options, released)
-      await until('it has the texts', async () => (await countsOn(link)).services > 50)
-      for (const peer of callers)
-        await pollUntilResultIs(() => peer.respondingServers(service), 'db')
+    await t.test('stay whole through its upgrade, which breaks no call', async () => {
+      await restart(link)
+      await waitForWholeLists()
     })
   }))

@@ -18,7 +18,6 @@ import {
   scriptToRewriteTableInPlace,
 } from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
-import { formerDockerTable } from '../../../../src/core/kernel/tables/forward.ts'
 import { features } from '../../../../src/features/features.ts'
 import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import {
@@ -179,7 +178,6 @@ test('with the oldest nft', (t) =>
       // This nft cannot make a table with an owner, which only the fast path needs.
       const all = listOwnNftTables(features)
         .filter(({ hasOwner }) => !hasOwner)
-        .filter((table) => table !== formerDockerTable)
         .flatMap((table) => kernelTableNames('starling', table))
       const waitForTablesExcept = async (absent: RegExp) => {
         for (const host of everyHost) {

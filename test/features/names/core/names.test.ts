@@ -5,13 +5,13 @@ import { describe, it } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/dns-names.ts'
 import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
+  findContainerListHeader,
   type NodeRecord,
-  readLegacyContainerList,
   recordLimits,
   recordUnlessTombstone,
 } from '../../../../src/core/records/record.ts'
 import {
-  dnsNameListDefinition,
+  dnsNameListName,
   extractNamesAndSuffixes,
 } from '../../../../src/features/names/core/name-list.ts'
 import { createStateMachine } from '../../../../src/features/names/core/names.ts'
@@ -23,6 +23,7 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   makeClaim,
+  makeListHeader,
   makeRecord,
   makeTombstone,
   type NodeFixture,
@@ -30,6 +31,7 @@ import {
   parseAddressOrThrow,
   parsePrefixOrThrow,
 } from '../../../core/fixtures.ts'
+import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const dns = { stateMachines: [createStateMachine], featureTables: [dnsRedirectTable] }
@@ -70,11 +72,10 @@ const subnets = new Map([
 ])
 
 const named = (list: string): Partial<NodeRecord> => ({
-  extensions: [[dnsNameListDefinition.name, list]],
+  lists: [makeListHeader(dnsNameListName, list)],
 })
 
-const listOf = (host: Parameters<typeof published>[0]) =>
-  readLegacyContainerList(published(host), dnsNameListDefinition)
+const listOf = (host: TestHost) => findContainerListHeader(published(host), dnsNameListName)
 
 /** Lets the host receive a record of b or c. */
 function publish(
@@ -137,20 +138,14 @@ describe('a name', () => {
     run(cluster, host, 'one', 'db')
     cluster.advance(5_000)
     assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
-    assert.deepEqual([listOf(host), published(host)?.lists], [undefined, []])
+    assert.deepEqual(published(host)?.lists, [])
   })
 })
 
-/** Starts a host that knows an agent without pages, and therefore puts its names into its record. */
-function besideEarlier(options: TestHostOptions = dns): [TestCluster, TestHost] {
-  const [cluster, host] = started(options)
-  publish(cluster, host, b, {})
-  return [cluster, host]
-}
-
 describe('publishing', () => {
   it('sends a few changes at once, then five records a second, and ends with the last state', () => {
-    const [cluster, host] = besideEarlier()
+    const [cluster, host] = started()
+    publish(cluster, host, b, {})
     run(cluster, host, 'first', 'first')
     cluster.advance(10_000)
     const before = host.effectsOfType('publish').length
@@ -161,35 +156,11 @@ describe('publishing', () => {
     }
     cluster.advance(1_000)
     assert.equal(host.effectsOfType('publish').length - before, 18)
-    assert.match(listOf(host) ?? '', / c99$/)
+    assert.match(listOf(host)?.added ?? '', / c99$/m)
   })
 
-  it('leaves the newest out of a text that is full, and they work on their host', () => {
-    const [cluster, host] = besideEarlier()
-    const long = (count: number) => `${'n'.repeat(50)}${count}`
-    for (let count = 0; count < 200; count += 1) {
-      assert.match(run(cluster, host, `c${count}`, long(count)), /^172/)
-      cluster.advance(1)
-    }
-    cluster.advance(2_000)
-    const list = listOf(host) ?? ''
-    const lines = list.split('\n')
-    assert.ok(
-      list.length <= dnsNameListDefinition.bytesMax &&
-        list.length > dnsNameListDefinition.bytesMax - 70,
-    )
-    assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
-    assert.deepEqual(host.problems('names-left-out'), [
-      { code: 'names-left-out', containers: 200 - lines.length },
-    ])
-    assert.equal(resolved(host, long(199))?.length, 1)
-    for (let count = 0; count < 30; count += 1) stop(host, `c${count}`)
-    cluster.advance(2_000)
-    assert.deepEqual(host.problems('names-left-out'), [])
-  })
-
-  it('leaves all names out of a record that would otherwise be refused', () => {
-    const [cluster, host] = besideEarlier({
+  it('leaves the recent changes out of a record that would otherwise be refused', () => {
+    const [cluster, host] = started({
       ...dns,
       software: 's'.repeat(recordLimits.recordBytes - 1_000),
     })
@@ -201,7 +172,8 @@ describe('publishing', () => {
         .every(({ entry }) => entry.envelope.length <= recordLimits.recordBytes),
     )
     assert.equal(published(host)?.claims[0]?.used, true)
-    assert.deepEqual(host.problems('names-left-out'), [{ code: 'names-left-out', containers: 20 }])
+    assert.ok(listOf(host)?.root)
+    assert.equal(listOf(host)?.added, '')
   })
 
   it('in a large cluster, forwards 64 changed names a second, fewer long ones, and a new route at once', () => {
@@ -251,15 +223,19 @@ describe('publishing', () => {
       }
       run(cluster, host, `new${minute}`, long(1_000 + minute))
       cluster.advance(50)
-      assert.ok(listOf(host)?.includes(long(1_000 + minute)), `minute ${minute}`)
-      assert.ok(!listOf(host)?.includes(`${long(minute)}\n`))
+      assert.ok(listOf(host)?.added.includes(long(1_000 + minute)), `minute ${minute}`)
+      assert.ok(
+        !readStoredListLines(host, host, dnsNameListName).some((line) =>
+          line.endsWith(long(minute)),
+        ),
+      )
       cluster.advance(30_000)
     }
   })
 
   it("stores other nodes' records once a minute while only names change", () => {
     const [cluster, host] = started()
-    publish(cluster, host, b, {})
+    publish(cluster, host, b, named('172.20.0.2 c1'))
     cluster.advance(5_000)
     const before = host.effectsOfType('persist-known').length
     for (let seqno = 2; seqno < 64; seqno += 1) {

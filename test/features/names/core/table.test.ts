@@ -13,12 +13,16 @@ const contents = dnsRedirectTable.contents({
 })
 
 test('a packet that is not DNS costs only comparisons', () => {
+  const filterRules = contents.chains.flatMap(({ base, rules }) =>
+    base?.includes('filter') ? rules : [],
+  )
+  assert.ok(filterRules.length >= 3, 'each hook has a rule')
   assert.deepEqual(findExpensiveRules(contents), [])
 })
 
-test('a packet passes at most one filter chain at each hook', () => {
+test('a packet passes one filter chain at each of three hooks', () => {
   const hooks = contents.chains.flatMap(
     ({ base = '' }) => /filter hook (\w+)/.exec(base)?.[1] ?? [],
   )
-  assert.deepEqual(hooks, [...new Set(hooks)])
+  assert.deepEqual(hooks.sort(), ['input', 'output', 'prerouting'])
 })

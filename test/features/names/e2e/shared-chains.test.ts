@@ -5,10 +5,10 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   buildEarlierVersion,
-  lastReleaseWithoutForwardTable,
+  latestReleaseCommit,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { dig, startDnsmasq } from '../../../../simulations/lab/dns.ts'
-import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
 import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import { canPing, dualStackPoolFlags, startHostPair } from '../../../e2e/pair.ts'
@@ -59,10 +59,11 @@ const sendEveryMs = (namespace: string, to: string, port: number): Promise<LineB
 
 test("DNS shares the chains of the tunnel's guard", (t) =>
   withLab('shared-chains', async (lab) => {
-    const [near, far] = await startHostPair(lab, { options })
+    const program = await buildEarlierVersion(latestReleaseCommit)
+    const [near, far] = await startHostPair(lab, { options, program })
     const { host, container } = near
-    const start = (program = executable, more: string[] = []) =>
-      host.startAgent(['--seed', '10.2.0.72', ...dualStackPoolFlags, ...options, ...more], program)
+    const start = (more: string[] = []) =>
+      host.startAgent(['--seed', '10.2.0.72', ...dualStackPoolFlags, ...options, ...more])
     const resolves = async (name: string) =>
       (await dig(container, '169.254.83.53', name, '+timeout=1')).answers.length > 0
     const waitForAgent = () => until('the agent answers', () => resolves('web.starling.internal'))
@@ -71,13 +72,8 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
     ])
     await host.callApi('AllocateLease', { id: 'web', name: 'web' })
 
-    await t.test('so a packet meets one chain at each hook, also after a flush', async () => {
-      await waitForChainsIn(host, 'tunnel')
-      await runShellCommand(host, 'nft flush ruleset')
-      await waitForChainsIn(host, 'tunnel')
-      await waitForAgent()
-    })
-
+    await waitForChainsIn(host, 'tunnel')
+    await waitForAgent()
     await runShellCommand(host, `nft '${witness}'`)
     const queries = await sendEveryMs(container.namespace, near.at(4, 1), 53)
     const stranger = await sendEveryMs(host.switch, '10.1.0.71', 4790)
@@ -86,6 +82,22 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
         assert.ok((await countOf(host, attempts)) > 100, attempts)
       assert.deepEqual([await countOf(host, 'unguarded'), await countOf(host, 'refused')], [0, 0])
     }
+
+    const skip = !program && 'the released version is not in the history of this clone'
+    await t.test('both hold through an upgrade from the latest release', { skip }, async () => {
+      await host.stopAgent()
+      await start()
+      await waitForChainsIn(host, 'tunnel')
+      await waitForAgent()
+      await assertNothingSlipped()
+    })
+
+    await t.test('a packet meets one chain at each hook, also after a flush', async () => {
+      await runShellCommand(host, 'nft flush ruleset')
+      await waitForChainsIn(host, 'tunnel')
+      await waitForAgent()
+      await runShellCommand(host, `nft '${witness}'`)
+    })
 
     await t.test(
       'both hold through a crash, and the host resolves outside names meanwhile',
@@ -100,30 +112,11 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
       },
     )
 
-    await t.test('both hold through a downgrade and an upgrade', async (t) => {
-      const earlier = await buildEarlierVersion(lastReleaseWithoutForwardTable)
-      if (!earlier) return t.skip('the released version is not in the history of this clone')
-      await host.stopAgent()
-      await start(earlier)
-      await waitForChainsIn(host, 'dns', 'tunnel')
-      await until(
-        'the guard is rewritten',
-        async () => !(await runShellCommand(host, 'nft list chains')).includes('local-in'),
-      )
-      await assertNothingSlipped()
-      await waitForAgent()
-      await host.stopAgent()
-      await start()
-      await waitForChainsIn(host, 'tunnel')
-      await waitForAgent()
-      await assertNothingSlipped()
-    })
-
     await t.test(
       'names outlast the heartbeat while a restarted agent waits for its peers',
       async () => {
         for (const each of [host, far.host]) await each.stopAgent('SIGKILL')
-        await start(executable, ['--join-timeout-ms', '60000'])
+        await start(['--join-timeout-ms', '60000'])
         await waitForChainsIn(host, 'dns', 'tunnel')
         await sleep(13_000)
         await waitForAgent()

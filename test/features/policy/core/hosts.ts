@@ -15,6 +15,7 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   makeClaim,
+  makeListHeader,
   makeRecord,
   type NodeFixture,
   nodesInIdOrder,
@@ -119,6 +120,6 @@ export const makeRecordWithProjectMembers = (
     makeRecord(node, {
       claims: [makeClaim(subnet)],
       version: { incarnation: 1, seqno },
-      extensions: [['members', members]],
+      lists: [makeListHeader('members', members)],
     }),
   )

@@ -6,12 +6,12 @@ import {
   allLinesOfList,
   diffPagedLists,
   emptyPagedList,
+  keyOfLine,
   type PagedList,
   replaceAllLinesOfList,
 } from '../../../../src/core/lists/pages.ts'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { ServiceDirectory } from '../../../../src/features/services/core/directory.ts'
-import { servicesListDefinition } from '../../../../src/features/services/core/list.ts'
 import {
   parseContainerLine,
   parseServiceLine,
@@ -21,28 +21,32 @@ import { truncatedSha256 } from '../../../../src/wire/lists.ts'
 import { fc } from '../../../seed.ts'
 
 const small = fc.integer({ min: 1, max: 3 })
-const line = fc
+const listingLines = fc
   .tuple(
     small,
     fc.constantFrom('@', '='),
     small,
     small,
-    fc.constantFrom(
-      '#c +10.0.0.1',
-      '#c +10.0.0.1 #d +10.0.0.2,starting +fd00::2',
-      '^10.1.0.9,5,10.1.0.1,1 #c +10.0.0.1,paused',
-      '&10.1.0.9,5,1,80/tcp+53-54/udp,02:00:00:00:00:01,7,02:00:00:00:00:02 ~5',
-      '~5',
-      '~9',
-      '~9 !5',
-      '!9',
+    fc.constantFrom<readonly string[]>(
+      ['', '#c +10.0.0.1'],
+      ['', '#c +10.0.0.1', '#d +10.0.0.2,starting +fd00::2'],
+      [' ^10.1.0.9,5,10.1.0.1,1', '#c +10.0.0.1,paused'],
+      [' &10.1.0.9,5,1,80/tcp+53-54/udp,02:00:00:00:00:01,7,02:00:00:00:00:02 ~5'],
+      [' ~5'],
+      [' ~9'],
+      [' ~9 !5'],
+      [' !9'],
     ),
   )
-  .map(
-    ([service, mark, address, since, rest]) =>
-      `s${service} ${mark}10.9.0.${address},${since} ${rest}`,
-  )
-const update = fc.tuple(small, fc.array(line, { maxLength: 3 }), fc.boolean())
+  .map(([service, mark, address, since, [rest, ...containers]]) => [
+    `s${service} ${mark}10.9.0.${address},${since}${rest}`,
+    ...containers.map((each, at) => `s${service},10.0.0.${at + 1} ${each}`),
+  ])
+const update = fc.tuple(
+  small,
+  fc.uniqueArray(listingLines, { maxLength: 3, selector: ([first = '']) => keyOfLine(first) }),
+  fc.boolean(),
+)
 
 const resultOf = (directory: ServiceDirectory): string[] =>
   [...directory.all()]
@@ -64,11 +68,7 @@ test('the directory equals one that is built afresh, and gives each address once
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId
         const before = latest.get(node) ?? emptyPagedList
-        const after = replaceAllLinesOfList(
-          before,
-          servicesListDefinition.fromLegacyString(lines.join('\n')),
-          truncatedSha256,
-        )
+        const after = replaceAllLinesOfList(before, lines.flat(), truncatedSha256)
         latest.set(node, after)
         directory.update(node, diffPagedLists(before, after))
         if (settles) directory.reevaluateStale()
@@ -88,15 +88,13 @@ test('the directory equals one that is built afresh, and gives each address once
 
 test('a line is read as it was written, and no text makes its reader throw', () => {
   fc.assert(
-    fc.property(line, (text) => {
-      const lines = servicesListDefinition.fromLegacyString(text)
+    fc.property(listingLines, (lines) => {
       const [first = '', ...others] = lines
       const listing = {
         ...(parseServiceLine(first) ?? assert.fail()),
         containers: others.map(parseContainerLine),
       }
       assert.deepEqual(serializeServiceListing(listing), lines)
-      assert.equal(servicesListDefinition.toLegacyString(lines).text, text)
     }),
   )
   const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))

@@ -9,6 +9,7 @@ import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import {
   makeClaim,
+  makeListHeader,
   makePool,
   makeRecord,
   parseAddressOrThrow,
@@ -43,8 +44,14 @@ function receive(
   more: Partial<NodeRecord> = {},
 ): void {
   const version = { incarnation: 1, seqno: Math.round(cluster.now) }
-  const record = makeRecord(stranger, { claims: [makeClaim('172.20.0.0/22')], version, ...more })
-  host.receive(stranger.signer({ ...record, extensions: [['services', list]] }))
+  const lists = [makeListHeader('services', list)]
+  const record = makeRecord(stranger, {
+    claims: [makeClaim('172.20.0.0/22')],
+    version,
+    lists,
+    ...more,
+  })
+  host.receive(stranger.signer(record))
   cluster.advance(100)
 }
 
@@ -167,14 +174,16 @@ describe('the address of a service', () => {
 
   it('is not taken by a label while its service has containers, even from a host whose clock is behind', () => {
     const [cluster, a] = startCluster(1)
-    receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
+    const running = 'db/old =172.24.0.10,99999999999\ndb/old,172.20.0.5 #db +172.20.0.5'
+    receive(cluster, a, running)
     const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(
       JSON.stringify(serviceProblemsOf(a)),
       /"container":"new-db-1".*the service db.old has it/,
     )
-    receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
+    const ended = makeListHeader('services', 'db/old =172.24.0.10,99999999999 ~1', running)
+    receive(cluster, a, '', { lists: [ended] })
     assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), [own.address])
   })
 
@@ -345,43 +354,32 @@ describe('the containers of a service', () => {
   it("count only with addresses of their node's subnet", () => {
     const [cluster, a] = startCluster(1)
     const own = runContainer(cluster, a, 'db.shop')
-    receive(
-      cluster,
-      a,
-      `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
-    )
+    const lines = [
+      'api/shop @172.24.0.10,1 ?later',
+      'api/shop,172.20.0.5 #x +172.20.0.5 +172.20.0.5',
+      `api/shop,${own.address} #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
+    ]
+    receive(cluster, a, lines.join('\n'))
     assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), ['172.20.0.5'])
   })
 
   it("cannot take a container's address, or one outside the pool, for their service", () => {
     const [cluster, a] = startCluster(1)
     const own = runContainer(cluster, a, 'db.shop')
-    receive(
-      cluster,
-      a,
-      `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
-    )
+    const addresses = [own.address, '8.8.8.8', '172.24.0.1', '172.24.0.2']
+    const lines = ['x', 'y', '";drop', 'z'].flatMap((service, at) => [
+      `${service} =${addresses[at]},1`,
+      `${service},172.20.0.5 #c +172.20.0.5`,
+    ])
+    receive(cluster, a, lines.join('\n'))
     assert.deepEqual(
-      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsForAddress(a, each)),
-      [undefined, undefined, undefined],
+      addresses.map((each) => dnatTargetsForAddress(a, each)),
+      [undefined, undefined, undefined, ['172.20.0.5']],
     )
   })
 })
 
 describe('an agent', () => {
-  it('names those that cannot call services, once they have had time to answer', () => {
-    const [cluster, a, b] = startCluster(2)
-    b.restart({ stateMachines: [] })
-    runContainer(cluster, a, 'api.shop')
-    cluster.connectAll()
-    cluster.advance(5_000)
-    assert.deepEqual(serviceProblemsOf(a), [])
-    cluster.advance(15_000)
-    assert.deepEqual(serviceProblemsOf(a), [
-      { code: 'services-unsupported', nodes: [b.agent.view().name] },
-    ])
-  })
-
   it('reports five services without a ready container, and counts the others', () => {
     const [cluster, a] = startCluster(1)
     for (let at = 0; at < 8; at += 1)
@@ -414,31 +412,6 @@ describe('an agent', () => {
       container.stop()
       cluster.advance(800)
     }
-  })
-
-  it('gives an older agent as many containers of a large service as fit, the ready ones first, and all other services', () => {
-    const [cluster, a, b] = startCluster(2)
-    b.restart({ isLegacyAgent: true })
-    cluster.connectAll()
-    cluster.advance(5_000)
-    const unhealthy = runContainer(cluster, a, 'api.shop')
-    unhealthy.updateWorkload({ state: 'unhealthy' })
-    const all = Array.from({ length: 500 }, () => runContainer(cluster, a, 'api.shop'))
-    const db = runContainer(cluster, a, 'db.shop')
-    cluster.advance(5_000)
-    const targets = (host: TestHost, name: string) =>
-      dnatTargetsForAddress(host, serviceAddressSeenBy(host, name)) ?? []
-    assert.deepEqual(targets(b, 'db.shop'), [db.address])
-    const { length } = targets(b, 'api.shop')
-    assert.ok(length > 400 && length < 500, `${length}`)
-    const oldest = all.slice(0, length).map(({ address }) => address)
-    assert.deepEqual(targets(b, 'api.shop'), oldest.sort())
-    assert.equal(targets(a, 'api.shop').length, 500)
-    assert.deepEqual(serviceProblemsOf(a), [{ code: 'services-left-out', services: 1 }])
-    assert.ok(!JSON.stringify([...(b.agent.view().services?.all() ?? [])]).includes('health'))
-    for (const each of all.slice(0, 100)) each.stop()
-    cluster.advance(5_000)
-    assert.deepEqual([targets(b, 'api.shop').length, serviceProblemsOf(a)], [400, []])
   })
 
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {

@@ -91,19 +91,22 @@ test('a LAN address', (t) =>
       },
     )
 
-    await t.test("comes after the host's own address, also after an upgrade", async () => {
-      await h1.ip('route add 10.9.0.0/24 dev eth0')
-      const first = () => runShellCommand(h1, 'hostname -I; ip route get 10.9.0.1')
-      const own = /^10\.1\.0\.71 .* src 10\.1\.0\.71 /s
-      assert.match(await first(), own)
-      // As version 0.2.0 leaves it.
-      const held = '10.1.0.200/32 dev eth0'
-      await runShellCommand(
-        h1,
-        `printf 'address del ${held}\\naddress replace ${held} scope link\\n' | ip -batch -`,
-      )
-      await until('the order is repaired', async () => own.test(await first()))
-    })
+    await t.test(
+      "comes after the host's own address, also once another program has moved it",
+      async () => {
+        await h1.ip('route add 10.9.0.0/24 dev eth0')
+        const first = () => runShellCommand(h1, 'hostname -I; ip route get 10.9.0.1')
+        const own = /^10\.1\.0\.71 .* src 10\.1\.0\.71 /s
+        assert.match(await first(), own)
+        // With the scope `link`, the kernel lists it first.
+        const held = '10.1.0.200/32 dev eth0'
+        await runShellCommand(
+          h1,
+          `printf 'address del ${held}\\naddress replace ${held} scope link\\n' | ip -batch -`,
+        )
+        await until('the order is repaired', async () => own.test(await first()))
+      },
+    )
 
     await t.test('is not disturbed by a standby whose switch port was blocked', async () => {
       const kept = (to: string) => client.respondingServers(to, { kept: to })

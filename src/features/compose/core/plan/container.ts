@@ -128,7 +128,6 @@ function declarationOf(
     networks,
     macAddress: mac,
     hasLocalAliases: !isOneOff || undefined,
-    hasNetworkDomain: true,
     maskedNames: maskedNames.length > 0 ? maskedNames : undefined,
   }
 }

@@ -47,21 +47,11 @@ export function localAliasesOf(
   target: PlannedMember,
   { carrier, containerName }: Record<'carrier' | 'containerName', string>,
 ): string[] {
-  const { project, host } = plan
+  const { project } = plan
   return target.attachments.flatMap(([network, attachment]) => {
     if (carrierOf(network, plan) !== carrier) return []
     const names = [...new Set([...namesOf(target, attachment), containerName])]
-    const formerDomains = (host.formerViews ?? [])
-      .filter(({ networks }) => networks.some(({ name }) => name === network.name))
-      .map(({ networks, links = [] }) =>
-        localDomainOf(
-          project.name,
-          ...networks.map(({ name }) => name),
-          ...links.map((link) => link.join('=')),
-        ),
-      )
-    const domains = new Set([localDomainOf(project.name, network.name), ...formerDomains])
-    return [...domains].flatMap((domain) => names.map((name) => `${name}.${domain}`))
+    return names.map((name) => `${name}.${localDomainOf(project.name, network.name)}`)
   })
 }
 

@@ -27,8 +27,6 @@ export interface HostFacts {
   readonly sharedNetworks: readonly string[]
   /** The names that other projects have chosen for their containers on starling's network here. */
   readonly foreignNames: readonly string[]
-  /** The declarations of the project's containers here that version 0.4.0 has created. */
-  readonly formerViews?: readonly NetworkDeclaration[]
   /** The external networks that a project on some host has made internal. */
   readonly internalNetworks: readonly string[]
   /** The settings that Docker gives a container by default. */
@@ -238,7 +236,7 @@ export function missingForDefaultRoute(
   ]
 }
 
-/** Version 0.4.0 gave starling's network a priority over each kept network, whatever its name. */
+/** A kept network gets one whatever its name. The rule must not change, because Compose would recreate the containers. */
 function needsGatewayPriority(
   member: Pick<PlannedMember, 'attachments'>,
   host: HostFacts,

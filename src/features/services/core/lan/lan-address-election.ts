@@ -56,7 +56,7 @@ export interface CandidateForLanAddress {
 
 /** Another node that wants to hold the LAN address, according to the last record that it published. */
 export interface RivalForLanAddress {
-  /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
+  /** The node's MAC address on the LAN. */
   readonly mac: string
   readonly tenure: LanAddressOwnership | undefined
   readonly takenAt: number

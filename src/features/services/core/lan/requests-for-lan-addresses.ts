@@ -3,7 +3,6 @@
  * a LAN if they are behind the same NAT, or if neither is behind NAT.
  */
 
-import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/agent/feature-state-machine.ts'
 import { isAgentOrHostDown, isHostGone } from '../../../../core/liveness/failure-report-store.ts'
 import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
@@ -23,10 +22,6 @@ export interface PublishedLanAddressRequest extends LanAddressRequest, LanAddres
   readonly node: NodeId
   readonly offer: OfferToHoldLanAddress | undefined
 }
-
-const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
-  (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
-)
 
 export class RequestsForLanAddresses {
   readonly #context: AgentContext
@@ -101,7 +96,7 @@ export class RequestsForLanAddresses {
     { service, containers, lan, requests }: ServiceListing,
   ): PublishedLanAddressRequest[] {
     const isRunning = containers.length > 0 && !this.hasLostLanAddresses(node)
-    return (requests.length > 0 ? requests : lan.map(requestForLegacyAgent)).map((request) => ({
+    return requests.map((request) => ({
       ...request,
       service,
       node,
@@ -110,18 +105,3 @@ export class RequestsForLanAddresses {
     }))
   }
 }
-
-/**
- * Builds a LAN address request on behalf of a 0.2.0 agent. The request covers all ports, because 0.2.0 cannot share an
- * address between services. If the agent already holds the address (`tenure`), `since: 1` gives the request top
- * priority.
- */
-const requestForLegacyAgent = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
-  address,
-  since: tenure ? 1 : 2 ** 32,
-  behind: 2 ** 32,
-  ports: allPorts,
-  mac: '',
-  takenAt: tenure?.since ?? 0,
-  stranger: '',
-})

@@ -10,7 +10,6 @@
 
 import type { Base } from '../../../../../core/agent/feature-state-machine.ts'
 import { parseAddress } from '../../../../../core/ip/address.ts'
-import { defineLineBasedList } from '../../../../../core/lists/list-definition.ts'
 import { allLinesOfList, type PagedList } from '../../../../../core/lists/pages.ts'
 import type { PublishUrgency } from '../../../../../core/lists/publish-rate-limiter.ts'
 import type { PublishedContainerList } from '../../../../../core/lists/published-container-list.ts'
@@ -22,7 +21,7 @@ import type { Timer } from '../../../../../core/step/timer.ts'
 import { nodeOwningAddress } from '../address-owner.ts'
 import type { PodIndex, PodReference } from './pod-index.ts'
 
-export const podListDefinition = defineLineBasedList({ name: 'pods', bytesMax: 16_384 })
+export const podListName = 'pods'
 
 /**
  * How long this node keeps gossiping a Pod's address once the API server has it. The overlap covers nodes that are
@@ -59,8 +58,8 @@ export class PodAddressPublisher {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#list = base.lists.openOwnList(podListDefinition)
-    base.lists.subscribe(podListDefinition, ({ node, after }) => {
+    this.#list = base.lists.openOwnList(podListName)
+    base.lists.subscribe(podListName, ({ node, after }) => {
       if (after.size > 0) this.#lists.set(node, after)
       else this.#lists.delete(node)
       this.#staleNodes.add(node)
@@ -145,26 +144,17 @@ export class PodAddressPublisher {
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }
 
-  /**
-   * Publishes the addresses of this node's Pods. Addresses that the API server does not know yet come first, in case
-   * the list is truncated.
-   */
   #publish(urgency: PublishUrgency): void {
-    const needed: string[] = []
-    const lingering: string[] = []
     let endsAt: Millis | undefined
-    for (const [address, { text, agreedAt }] of this.#ownEntries) {
-      if (agreedAt === undefined) needed.push(text)
-      else if (agreedAt + lingerMs <= this.#context.now) this.#ownEntries.delete(address)
-      else {
-        lingering.push(text)
-        endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
-      }
+    for (const [address, { agreedAt }] of this.#ownEntries) {
+      if (agreedAt === undefined) continue
+      if (agreedAt + lingerMs <= this.#context.now) this.#ownEntries.delete(address)
+      else endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
     }
-    // Addresses that are no longer needed stay published for a while (`lingering`). Set the timer for the last expiry,
-    // so that a single update removes them all.
+    // Addresses that are no longer needed stay published for a while. Set the timer for the last expiry, so that a
+    // single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
-    this.#list.set([...needed, ...lingering])
+    this.#list.set(Array.from(this.#ownEntries.values(), ({ text }) => text))
     this.#list.publish(urgency)
   }
 }

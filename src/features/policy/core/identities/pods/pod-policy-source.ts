@@ -118,9 +118,8 @@ export class PodPolicySource implements PolicySource {
     return affectsLocalPods || needsRecount || hadPolicies !== this.#policies.size > 0
   }
 
-  handleRecordChange(change: RecordChange): boolean {
+  handleRecordChange(change: RecordChange): void {
     this.#publisher?.handleRecordChange(change)
-    return false
   }
 
   handleTopologyChange(): void {

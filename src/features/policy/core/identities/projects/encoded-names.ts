@@ -26,10 +26,7 @@ export function encodeProjectName({ project, namespace }: Workload): string | un
   return `@${[...word].slice(0, maxDnsNameLength).join('')}~${fnv1a(word).toString(16)}`
 }
 
-/**
- * Encodes a declared network, as in `+shop_back`. Older agents take the word for a name, which no label can match as
- * long as it has no `%`.
- */
+/** Encodes a declared network, as in `+shop_back`. */
 export const encodeNetworkName = (name: string): string =>
   `+${escapeName(name).replaceAll('%', '+')}`
 

@@ -23,23 +23,10 @@ import {
   toAllowlistName,
 } from './encoded-names.ts'
 
-/**
- * Marks container data that came from an older agent. Its names are normalized for DNS, and their original spelling is
- * unknown.
- */
-export const legacyNameMarker = '~'
-
 export interface ProjectMember {
   /** The container's IP addresses. They are kept as strings, and parsed only when needed. */
   readonly addresses: readonly string[]
-  /**
-   * False if we know only the normalized spelling of the project's name, such as `shop` for both `Shop` and `shop`.
-   */
-  readonly isExact: boolean
-  /**
-   * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
-   * the exact spelling is unknown.
-   */
+  /** The container's project and names, spelled exactly as in the container runtime. */
   readonly exactNames: readonly string[]
   /** The container's names, normalized for DNS. Its project is included with an `@` prefix, such as `@shop`. */
   readonly dnsNames: readonly string[]
@@ -60,15 +47,12 @@ export const serializeProjectMember = memoized((leases: readonly Lease[]): strin
 
 export function parseProjectMember(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const dnsNames = all.filter(
-    (word) => !word.startsWith('=') && !isEncodedNetwork(word) && word !== legacyNameMarker,
-  )
+  const dnsNames = all.filter((word) => !word.startsWith('=') && !isEncodedNetwork(word))
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== legacyNameMarker,
     exactNames:
       exact.length === 0 ? dnsNames : [...exact, ...dnsNames.filter((word) => !isReplaced(word))],
     dnsNames,
@@ -79,15 +63,6 @@ export function parseProjectMember(line: string): ProjectMember {
 const isEncodedNetwork = (word: string): boolean => word.startsWith('+')
 
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
-
-/**
- * Returns the search key for a Compose project's name. An inexact name gets a prefix, so that it cannot collide with
- * an exact name. Inexact names come from older agents, which publish `Shop` as `shop`.
- */
-export const searchKeyForProject = (
-  encodedProject: string,
-  { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? encodedProject : `${legacyNameMarker}${encodedProject}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
@@ -101,19 +76,14 @@ export function extractSearchKeys(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== legacyNameMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isEncodedProjectName(word)) keys.push(searchKeyForProject(word, { isExact }))
+      if (isEncodedProjectName(word)) keys.push(word)
       keys.push(isEncodedNetwork(word) ? word : searchKeyForName(word))
     }
   }
   return keys
 }
-
-/** Returns `@` followed by the DNS name of the container's project. Older agents know only this form. */
-export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefined =>
-  naming?.project ? `@${naming.project}` : undefined
 
 export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
   ...encodeProjectSpellings(lease),
@@ -130,7 +100,7 @@ function encodeNetworks({ workload }: Lease): string[] {
 
 function encodeProjectSpellings(lease: Lease): string[] {
   const exact = encodeProjectName(lease.workload ?? {})
-  const plain = formatProjectForOlderAgents(lease)
+  const plain = lease.naming?.project && `@${lease.naming.project}`
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 

@@ -71,8 +71,8 @@ export class NameCollisionDetector {
 
   #findCollisionsOnPage(place: PageId): DnsNameUse[] {
     return splitPageIntoLines(this.#index.pageById(place)?.text ?? '').flatMap((line) => {
-      const { isExact, exactNames, dnsNames } = parseProjectMember(line)
-      const project = isExact ? exactNames.find(isEncodedProjectName) : undefined
+      const { exactNames, dnsNames } = parseProjectMember(line)
+      const project = exactNames.find(isEncodedProjectName)
       const isRival = (word: string) => {
         const own = this.#localNameCounts.get(word)
         return own !== undefined && (own.size > 1 || !own.has(project ?? ''))

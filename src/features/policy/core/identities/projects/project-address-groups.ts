@@ -29,7 +29,6 @@ import {
   isEncodedProjectName,
   parseProjectMember,
   searchKeyForName,
-  searchKeyForProject,
 } from './member-list.ts'
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
@@ -80,22 +79,11 @@ export class ProjectAddressGroups {
     this.#cachedMembers = cachedMembers
   }
 
-  /**
-   * Acquires a reference to the group of a project's container addresses. `encodedProject` is the project's exact name
-   * (`@Shop`). `dnsProject` is the normalized name (`@shop`), the only form that older agents know.
-   */
-  acquireProjectGroup(
-    encodedProject: string,
-    dnsProject: string | undefined,
-  ): AddressGroupReference {
+  /** Acquires a reference to the group of a project's container addresses, by its exact name, such as `@Shop`. */
+  acquireProjectGroup(encodedProject: string): AddressGroupReference {
     const group = this.groups.acquire(`project ${encodedProject.slice(1)}`)
     group.title = `project ${decodeProjectNameForDisplay(encodedProject)}`
-    return this.#addReference(
-      group,
-      dnsProject
-        ? [encodedProject, searchKeyForProject(dnsProject, { isExact: false })]
-        : [encodedProject],
-    )
+    return this.#addReference(group, [encodedProject])
   }
 
   /**
@@ -117,10 +105,10 @@ export class ProjectAddressGroups {
    */
   acquireNetworkGroup(name: string, encodedProject: string | undefined): AddressGroupReference {
     const word = encodeNetworkName(name)
-    const keys = encodedProject
-      ? [word, encodedProject, searchKeyForProject(encodedProject, { isExact: false })]
-      : [word]
-    const group = this.groups.acquire(`network ${keys.join(' ')}`)
+    const keys = encodedProject ? [word, encodedProject] : [word]
+    // The text names the kernel's set, in which a restarted agent finds the last run's members, so it must not change.
+    const text = encodedProject ? `${word} ${encodedProject} ~${encodedProject}` : word
+    const group = this.groups.acquire(`network ${text}`)
     group.title = `network ${name}`
     this.#networkGroups.add(group)
     return this.#addReference(group, keys)
@@ -255,15 +243,13 @@ export class ProjectAddressGroups {
         for (const group of this.#groupsByKey.get(word)?.keys() ?? [])
           add(group, this.#filterRoutedTo(page.node, member.addresses))
       for (const word of member.exactNames) {
-        const projects = isEncodedProjectName(word)
-          ? this.#groupsByKey.get(searchKeyForProject(word, member))
-          : undefined
+        const projects = isEncodedProjectName(word) ? this.#groupsByKey.get(word) : undefined
         const names = this.#groupsByKey.get(searchKeyForName(word))
         const addresses = projects || names ? this.#filterRoutedTo(page.node, member.addresses) : []
         if (addresses.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           if (member.networks.length > 0 && this.#networkGroups.has(group)) continue
-          const spelling = member.isExact ? this.#exactMatches.get(group) : undefined
+          const spelling = this.#exactMatches.get(group)
           if (encodedNameEquals(word, group.text)) spelling?.pageIds.add(place)
           else if (spelling?.hasExactMatch) continue
           add(group, addresses)

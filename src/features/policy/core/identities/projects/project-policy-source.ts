@@ -19,10 +19,13 @@ import type {
   Base,
   FeatureStateMachineFactory,
 } from '../../../../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../../../../core/lists/list-definition.ts'
 import { allLinesOfList, type PagedList } from '../../../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../../../core/lists/published-container-list.ts'
-import { type NodeId, recordUnlessTombstone } from '../../../../../core/records/record.ts'
+import {
+  type NodeId,
+  publishesContainerList,
+  recordUnlessTombstone,
+} from '../../../../../core/records/record.ts'
 import type { RecordChange } from '../../../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../../../core/step/agent-context.ts'
 import { diffByIdentity } from '../../../../../core/step/diff-by-identity.ts'
@@ -36,18 +39,12 @@ import {
   type PolicyPeer,
   unrestrictedPolicy,
 } from '../../allowed/network-policy.ts'
-import { legacyMembersField } from '../../fields.ts'
+import { memberListName } from '../../fields.ts'
 import { PolicyEnforcer, type PolicySource } from '../../policy-enforcer.ts'
 import { CachedMemberGuard } from './cached-member-guard.ts'
 import { decodeProjectNameForDisplay, encodeProjectName } from './encoded-names.ts'
-import { HostsRunningLegacyAgent } from './hosts-running-legacy-agent.ts'
 import { type AllowedClient, parsePolicyLabels, withoutClusterDomain } from './labels.ts'
-import { defineMemberList } from './legacy-member-text.ts'
-import {
-  encodeProjectAndContainerNames,
-  formatProjectForOlderAgents,
-  serializeProjectMember,
-} from './member-list.ts'
+import { encodeProjectAndContainerNames, serializeProjectMember } from './member-list.ts'
 import { NameCollisionDetector } from './name-collision-detector.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './project-address-groups.ts'
 
@@ -64,7 +61,7 @@ interface ComputedIsolation {
  * `named` matches all containers with a given name.
  */
 interface PeerFactory {
-  project(word: string, dnsWord: string | undefined): PolicyPeer
+  project(word: string): PolicyPeer
   named(name: string): PolicyPeer
   network(name: string, defaultOfProject: string | undefined): PolicyPeer
 }
@@ -76,14 +73,12 @@ class ProjectPolicySource implements PolicySource {
   readonly #cachedMembers: CachedMemberGuard
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
-  readonly #legacyHosts = new HostsRunningLegacyAgent()
   readonly #list: PublishedContainerList
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
   readonly #isolationCache = new Map<ContainerLeases, ComputedIsolation>()
   #containers: readonly ContainerLeases[] | undefined
-  #haveLegacyHostsChanged = false
   /** The names of the nodes on which network isolation between projects is off, by node id. */
   readonly #nodesWithoutIsolation = new Map<NodeId, string>()
   /**
@@ -93,17 +88,16 @@ class ProjectPolicySource implements PolicySource {
   #initialLeaseFingerprint: string | undefined
 
   constructor(context: AgentContext, base: Base) {
-    const kind = defineMemberList((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
     this.#cachedMembers = new CachedMemberGuard(context, base)
     this.#members = new ProjectAddressGroups(base, this.#cachedMembers)
     this.#collisions = new NameCollisionDetector(this.#members.index)
-    this.#list = base.lists.openOwnList(kind)
+    this.#list = base.lists.openOwnList(memberListName)
     this.#list.isPublishedWhenEmpty = true
     this.#collisions.applyLocalChanges({ added: allLinesOfList(this.#list.current), removed: [] })
     this.#initialLeaseFingerprint = fingerprintLeases(base.ipam.view().leases())
-    base.lists.subscribe(kind, ({ node, after }) => {
+    base.lists.subscribe(memberListName, ({ node, after }) => {
       this.#updateMemberList(node, after)
       context.wake('leases', 'host')
     })
@@ -121,18 +115,15 @@ class ProjectPolicySource implements PolicySource {
     return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
   }
 
-  handleRecordChange(change: RecordChange): boolean {
+  handleRecordChange(change: RecordChange): void {
     const { node, after } = change
     this.#context.wake('leases')
     this.#cachedMembers.handleRecordChange(change)
-    if (node === this.#context.config.self) return false
+    if (node === this.#context.config.self) return
     const record = recordUnlessTombstone(after)
-    if (record && !publishesContainerList(record, legacyMembersField))
+    if (record && !publishesContainerList(record, memberListName))
       this.#nodesWithoutIsolation.set(node, record.name)
     else this.#nodesWithoutIsolation.delete(node)
-    const isChanged = this.#legacyHosts.update(node, record)
-    this.#haveLegacyHostsChanged ||= isChanged
-    return isChanged
   }
 
   handleTopologyChange(): void {
@@ -142,15 +133,12 @@ class ProjectPolicySource implements PolicySource {
   computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
     if (containers !== this.#containers) this.#publishMembers(containers)
     const before = this.#containers ?? []
-    const outdated = this.#haveLegacyHostsChanged
-      ? before
-      : diffByIdentity(before, containers).removed
+    const outdated = diffByIdentity(before, containers).removed
     const ended = outdated.flatMap(
       (leases) => this.#isolationCache.get(leases)?.groupReferences ?? [],
     )
     for (const leases of outdated) this.#isolationCache.delete(leases)
     this.#containers = containers
-    this.#haveLegacyHostsChanged = false
     const isolations = containers.map(
       (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
     )
@@ -196,12 +184,12 @@ class ProjectPolicySource implements PolicySource {
       return { kind: 'group', group: use.group }
     }
     const peers: PeerFactory = {
-      project: (word, dnsWord) => peerOf(this.#members.acquireProjectGroup(word, dnsWord)),
+      project: (word) => peerOf(this.#members.acquireProjectGroup(word)),
       named: (name) => peerOf(this.#members.acquireNameGroup(name)),
       network: (name, project) => peerOf(this.#members.acquireNetworkGroup(name, project)),
     }
     const isolation = leases.every(isMetadataComplete)
-      ? isolationOf(leases, this.#legacyHosts, peers)
+      ? isolationOf(leases, peers)
       : this.#isolationBeforeDescription(leases)
     const classified = { isolation, groupReferences }
     this.#isolationCache.set(leases, classified)
@@ -252,11 +240,7 @@ const openEgress = unrestrictedPolicy('projects limit only who calls a container
 
 const displayNameOf = ({ naming, address }: Lease): string => naming?.names[0] ?? address.text
 
-function isolationOf(
-  leases: ContainerLeases,
-  legacyHosts: HostsRunningLegacyAgent,
-  groups: PeerFactory,
-): ContainerNetworkPolicy {
+function isolationOf(leases: ContainerLeases, groups: PeerFactory): ContainerNetworkPolicy {
   const [lease] = leases
   const { workload = {} } = lease
   const project = encodeProjectName(workload)
@@ -267,11 +251,8 @@ function isolationOf(
   const egress = declared?.egress ?? openEgress
   const facts = { name: displayNameOf(lease), identity: identityOf(lease), egress, ignored }
   const rules: AllowRule[] = [...(declared?.ingress.rules ?? [allowPublishedPorts])]
-  if (project && !declared) {
-    const peers = [groups.project(project, formatProjectForOlderAgents(lease))]
-    rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!formatProjectForOlderAgents(lease)) rules.push(...legacyHosts.rules)
-  }
+  if (project && !declared)
+    rules.unshift({ peers: [groups.project(project)], ports: 'all', by: 'its project' })
   // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
   // access, and a container without a project accepts everything by default, so the label can only restrict access.
   const restrictingImageLabels =

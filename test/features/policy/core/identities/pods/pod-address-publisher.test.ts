@@ -12,7 +12,7 @@ import {
   createPodFieldExtractor,
 } from '../../../../../../src/features/policy/kubernetes-fields.ts'
 import type { TestHost } from '../../../../../core/agent/harness.ts'
-import { makeClaim, makeRecord } from '../../../../../core/fixtures.ts'
+import { makeClaim, makeListHeader, makeRecord } from '../../../../../core/fixtures.ts'
 import { c, isConnectionAllowed, runContainer, startHostPair, stopContainer } from '../../hosts.ts'
 
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
@@ -137,7 +137,7 @@ test('a node can list only its own Pods, at its own addresses', () => {
     c.signer(
       makeRecord(c, {
         claims: [makeClaim('172.20.0.0/22')],
-        extensions: [['pods', [...lines, 'junk', ''].join('\n')]],
+        lists: [makeListHeader('pods', [...lines, 'junk'].join('\n'))],
       }),
     ),
   )

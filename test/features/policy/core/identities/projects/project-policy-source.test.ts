@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../../../src/core/addresses/dns-names.ts'
 import {
-  readLegacyContainerList,
+  findContainerListHeader,
   recordUnlessTombstone,
 } from '../../../../../../src/core/records/record.ts'
 import { decideContainerStart } from '../../../../../../src/features/policy/core/container-start.ts'
-import { legacyMembersField } from '../../../../../../src/features/policy/core/fields.ts'
+import { memberListName } from '../../../../../../src/features/policy/core/fields.ts'
 import { policyTable } from '../../../../../../src/features/policy/core/table.ts'
 import {
   formatAllocationResult,
@@ -18,11 +18,13 @@ import { TestCluster } from '../../../../../core/agent/harness.ts'
 import {
   defaultPool,
   makeClaim,
+  makeListHeader,
   makePool,
   makeRecord,
   makeTombstone,
   parseAddressOrThrow,
 } from '../../../../../core/fixtures.ts'
+import { readStoredListLines } from '../../../../../core/lists/stored-lines.ts'
 import { fakeBridgeAndPortsEvent } from '../../../fake-bridge.ts'
 import {
   a,
@@ -61,9 +63,9 @@ test('another host admits a container from its lease to its release, also after 
 test('a node lists only addresses that are routed to it, and none once it has gone', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
-  const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
+  const list = '172.20.0.2,172.21.0.2,junk @shop\nlater\n@shop'
   const entry = makeRecordWithProjectMembers(b, '172.20.0.0/22', list)
-  host.receive(entry, makeRecordWithProjectMembers(c, '172.21.0.0/22', 'projects'))
+  host.receive(entry, makeRecordWithProjectMembers(c, '172.21.0.0/22', ''))
   cluster.advance(100)
   assert.deepEqual(
     [
@@ -77,9 +79,9 @@ test('a node lists only addresses that are routed to it, and none once it has go
   assert.ok(!isConnectionAllowed(host, 'db.shop', '172.20.0.2'))
 })
 
-test('a full subnet fits into the record by project, and a flood is published within a second', () => {
+test('a full subnet fits into the list, and a flood is published within a second', () => {
   const [cluster, host] = startHost()
-  host.receive(makeRecordWithProjectMembers(b, '172.20.0.0/22', 'workloads'))
+  host.receive(makeRecordWithProjectMembers(b, '172.20.0.0/22', ''))
   for (let at = 0; at < 1_000; at += 1) {
     const described = withContainerDnsNames({
       name: `a-long-name-for-container-${at}`,
@@ -89,14 +91,13 @@ test('a full subnet fits into the record by project, and a flood is published wi
     host.command({ type: 'allocate', request: { ...makeLeaseRequest(`${at}`, {}), ...described } })
   }
   cluster.advance(1_000)
-  const lines =
-    readLegacyContainerList(
-      recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry),
-      legacyMembersField,
-    )?.split('\n') ?? []
-  assert.equal(lines[1]?.split(',').length, 1_000)
-  assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
-  assert.equal(host.problems('members-left-out').length, 1)
+  const record = recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry)
+  const published = findContainerListHeader(record, memberListName)
+  cluster.advance(5_000)
+  const lines = readStoredListLines(host, host, memberListName)
+  assert.equal(lines.filter((line) => line.includes(' @project ')).length, 1_000)
+  assert.equal(published?.root, makeListHeader(memberListName, lines.join('\n')).root)
+  assert.deepEqual(host.problems('members-left-out'), [])
 })
 
 test("Docker's container is closed until Docker has described it", () => {
