@@ -1,5 +1,6 @@
 /** Limits the rate of expensive calls. */
 
+import { TokenBucket } from '../core/step/token-bucket.ts'
 import { type Clock, sleep } from '../ports/clock.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 
@@ -17,17 +18,13 @@ export function createRateLimiter(
   { burst, perSecond, waiting }: CallRateLimit,
   clock: Clock,
 ): () => Promise<void> {
-  let tokens = burst
-  let lastRefillAt = clock.now()
+  const bucket = new TokenBucket({ burst, perMinute: 60 * perSecond })
   return () => {
     const now = clock.now()
-    tokens = Math.min(burst, tokens + ((now - lastRefillAt) / 1_000) * perSecond)
-    lastRefillAt = now
-    if (tokens - 1 < -waiting)
+    if (bucket.tokensAt(now) - 1 < -waiting)
       return Promise.reject(new CallRefusedError('too-many-callers', rateLimitedMessage))
-    tokens -= 1
-    if (tokens >= 0) return Promise.resolve()
-    return sleep(clock, (-tokens / perSecond) * 1_000)
+    const waitMs = bucket.charge(1, now)
+    return waitMs > 0 ? sleep(clock, waitMs) : Promise.resolve()
   }
 }
 

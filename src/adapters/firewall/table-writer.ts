@@ -5,6 +5,7 @@
 
 import { shareChains, type TableRole } from '../../core/kernel/tables/shared-chains.ts'
 import type { NftTableContents, NftTableDefinition } from '../../core/kernel/tables/table.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import { kernelTableNames, TableMissingError, type TableWriteOutcome } from './managed-nft-table.ts'
 import type { ManagedNftTables } from './managed-nft-tables.ts'
 
@@ -54,7 +55,7 @@ class TablePair {
   readonly #restored = new Set<TableRole>()
   /** True while the carrier may have the only copy of the tenant's filter rules. */
   #isShared = false
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   constructor(writers: Record<TableRole, Write>) {
     this.#writers = writers
@@ -64,7 +65,7 @@ class TablePair {
     const before = this.#contents[role]
     // Record this before queueing, so that a queued write of the carrier includes the tenant's rules.
     this.#contents[role] = request[0]
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       try {
         const outcome = await (role === 'carrier'
           ? this.#writeCarrier(...request)
@@ -84,7 +85,7 @@ class TablePair {
 
   /** Rewrites each table with only its own rules. */
   #separate(): Promise<void> {
-    return this.#enqueue(async () => {
+    return this.#queue.run(async () => {
       if (!this.#isShared) return
       const { carrier, tenant } = this.#contents
       if (tenant) await this.#write('tenant', tenant)
@@ -134,11 +135,5 @@ class TablePair {
     const outcome = await this.#writers[role](...request)
     if (outcome === 'restored') this.#restored.add(role)
     return outcome
-  }
-
-  #enqueue<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#queue.then(work, work)
-    this.#queue = result
-    return result
   }
 }

@@ -1,12 +1,12 @@
 /** Writes files atomically, or in place where a file cannot be replaced. */
 
-import { chmod, chown, constants, link, open, rename, rm, writeFile } from 'node:fs/promises'
+import { constants, link, open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCodeOf } from '../../ports/errors.ts'
 
 type AtomicWriter = (
   path: string,
-  contents: string | Buffer,
+  contents: string | Uint8Array,
   mode: number,
   tempPath?: string,
   owner?: { readonly uid: number; readonly gid: number },
@@ -20,23 +20,44 @@ const createAtomicWriter =
   (publish: typeof rename): AtomicWriter =>
   async (path, contents, mode, tempPath = `${path}.${crypto.randomUUID()}`, owner = undefined) => {
     try {
-      await rm(tempPath, { force: true })
-      await writeFile(tempPath, contents, { mode, flag: 'wx', flush: true })
-      // Set the mode explicitly, because the umask may have reduced it.
-      await chmod(tempPath, mode)
-      if (owner) await chown(tempPath, owner.uid, owner.gid)
+      await writeNewFile(tempPath, contents, mode, owner)
       await publish(tempPath, path)
-      // Sync the directory, so that a power cut cannot bring back the old file after other hosts have come to rely on
-      // the new one.
-      await using directory = await open(dirname(path))
-      await directory.sync().catch((thrown) => {
-        // Ignore EINVAL, which means that this filesystem cannot sync a directory.
-        if (errorCodeOf(thrown) !== 'EINVAL') throw thrown
-      })
-    } finally {
-      await rm(tempPath, { force: true })
+    } catch (thrown) {
+      // The first error names the cause.
+      await rm(tempPath, { force: true }).catch(() => undefined)
+      throw thrown
     }
+    if (publish === link) await rm(tempPath, { force: true })
+    await syncDirectory(dirname(path))
   }
+
+async function writeNewFile(
+  path: string,
+  contents: string | Uint8Array,
+  mode: number,
+  owner: Parameters<AtomicWriter>[4],
+): Promise<void> {
+  await using file = await open(path, 'wx', mode).catch(async (thrown) => {
+    // A crash may have left a file with a fixed temporary name.
+    if (errorCodeOf(thrown) !== 'EEXIST') throw thrown
+    await rm(path)
+    return open(path, 'wx', mode)
+  })
+  await file.writeFile(contents)
+  // The umask may have reduced the mode.
+  await file.chmod(mode)
+  if (owner) await file.chown(owner.uid, owner.gid)
+  await file.sync()
+}
+
+/** Keeps a power cut from bringing back an old file after other hosts have come to rely on the new one. */
+export async function syncDirectory(path: string): Promise<void> {
+  await using directory = await open(path)
+  await directory.sync().catch((thrown) => {
+    // EINVAL means that this file system cannot sync a directory.
+    if (errorCodeOf(thrown) !== 'EINVAL') throw thrown
+  })
+}
 
 /**
  * A temporary name that no operator would choose. It is fixed, so that repeated crashes cannot leave many copies of a

@@ -6,6 +6,7 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 
 export interface Seed {
@@ -51,7 +52,7 @@ export function parseSeed(text: string, defaultPort: number): Seed | undefined {
 /** Resolves one seed at a time. */
 export class SeedResolver {
   readonly #lookUp: HostnameLookup
-  #lastLookup: Promise<unknown> = Promise.resolve()
+  readonly #lookups = new SerialQueue()
 
   constructor(lookUp: HostnameLookup = lookUpBySystem) {
     this.#lookUp = lookUp
@@ -62,9 +63,7 @@ export class SeedResolver {
     if (isIP(seed.host)) return Promise.resolve({ ok: true, addresses: [seed.host] })
     // Run one lookup at a time. If the name server is dead, getaddrinfo blocks a thread of libuv's small pool until it
     // times out. Concurrent lookups could fill the pool and block disk writes.
-    const resolution = this.#lastLookup.then(() => this.#resolveName(seed))
-    this.#lastLookup = resolution
-    return resolution
+    return this.#lookups.run(() => this.#resolveName(seed))
   }
 
   async #resolveName(seed: Seed): Promise<SeedResolution> {

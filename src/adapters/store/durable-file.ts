@@ -4,10 +4,11 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
+import { createNewFileAtomically, replaceFileAtomically } from '../host/atomic-file.ts'
 import { pidFromTemporaryFileName } from './state-files.ts'
 import { unreadableFileError, unwritableFileError } from './store-error.ts'
 
@@ -63,18 +64,13 @@ export async function createStateFileIfAbsent(
   location: FileLocation,
   contents: Uint8Array,
 ): Promise<boolean> {
-  const temporary = temporaryPathOf(location)
   try {
-    await writeDurably(temporary, contents)
-    await link(temporary, pathOf(location))
-    await rm(temporary)
-    await syncDirectory(location.directory)
+    await createNewFileAtomically(pathOf(location), contents, 0o600, temporaryPathOf(location))
     return true
   } catch (thrown) {
     // EEXIST and ENOENT can both mean that another process created the file first. We get ENOENT if that process also
     // removed our temporary file.
     const mayHaveLostRace = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
-    await removeIgnoringErrors(temporary)
     if (mayHaveLostRace && (await readIfPresent(location))) return false
     throw unwritableFileError(pathOf(location), thrown)
   }
@@ -102,28 +98,12 @@ const readUnlessMissing = <T>(
     throw unreadableFileError(path, thrown)
   })
 
-export async function syncDirectory(directory: string): Promise<void> {
-  await using handle = await open(directory, 'r')
-  await handle.sync()
-}
-
-async function replaceFile(location: FileLocation, contents: Uint8Array): Promise<void> {
-  const temporary = temporaryPathOf(location)
-  try {
-    await writeDurably(temporary, contents)
-    await rename(temporary, pathOf(location))
-    await syncDirectory(location.directory)
-  } catch (thrown) {
-    await removeIgnoringErrors(temporary)
-    throw unwritableFileError(pathOf(location), thrown)
-  }
-}
-
-async function writeDurably(path: string, contents: Uint8Array): Promise<void> {
-  await using handle = await open(path, 'wx', 0o600)
-  await handle.writeFile(contents)
-  await handle.datasync()
-}
+const replaceFile = (location: FileLocation, contents: Uint8Array): Promise<void> =>
+  replaceFileAtomically(pathOf(location), contents, 0o600, temporaryPathOf(location)).catch(
+    (thrown) => {
+      throw unwritableFileError(pathOf(location), thrown)
+    },
+  )
 
 // Returns a temporary path for a file. It has a random part, because two agents in different containers may share both
 // the directory and their pid.

@@ -4,13 +4,13 @@ import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { invariant } from '../../core/step/invariant.ts'
 import { type KeyPair, keyPairFromSeed } from '../../wire/signature.ts'
+import { syncDirectory } from '../host/atomic-file.ts'
 import {
   createStateFileIfAbsent,
   type FileLocation,
   listDirectory,
   pathOf,
   readIfPresent,
-  syncDirectory,
 } from './durable-file.ts'
 import { invalidContentError, StoreError, unwritableFileError } from './store-error.ts'
 

@@ -10,6 +10,7 @@ import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts
 import type { StoredState } from '../../core/vocabulary/effect.ts'
 import { migrateListsInRecords } from '../../migrations/lists-in-records.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import type { Store } from '../../ports/store.ts'
 import {
   DurableFile,
@@ -43,26 +44,19 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
   const encodeFile = (kind: StateFileKind, contents: unknown) =>
     encodeStateFile({ kind, owner: self, contents })
   // The agent's last writes can overlap one that is in progress, and must not be overtaken by it.
-  const listWrites = new Map<NodeId, Promise<void>>()
+  const listWrites = new SerialQueue()
+  const persistLists: Store['persistLists'] = (lists) =>
+    listWrites.runFor(lists.node, () => writeContainerLists(directory, self, lists))
   return {
     load: async () => {
       const stored = await readStoredState(directory, self)
       const lists = await readContainerLists(directory, self)
-      return migrateListsInRecords({ ...stored, ...(lists.length > 0 && { lists }) }, (own) =>
-        writeContainerLists(directory, self, own),
-      )
+      return migrateListsInRecords({ ...stored, ...(lists.length > 0 && { lists }) }, persistLists)
     },
     persistOwnState: (state) => own.replace(() => encodeFile('own', packOwnState(state))),
     persistKnownEntries: (entries) =>
       known.replace(() => encodeFile('known', packCachedNodeEntries(entries))),
-    persistLists(lists) {
-      const write = () => writeContainerLists(directory, self, lists)
-      const written = (listWrites.get(lists.node)?.then(write, write) ?? write()).finally(() => {
-        if (listWrites.get(lists.node) === written) listWrites.delete(lists.node)
-      })
-      listWrites.set(lists.node, written)
-      return written
-    },
+    persistLists,
   }
 }
 

@@ -17,8 +17,8 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import type { ContainerStartGate, DnsSettingsSource } from '../offers.ts'
-import { KeyedMutex } from './keyed-mutex.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import { QueuedCniDelCalls } from './queued-cni-del-calls.ts'
@@ -73,7 +73,7 @@ export interface CniCallHandlerDeps {
 export class CniCallHandler {
   readonly #deps: CniCallHandlerDeps
   readonly #delQueue: QueuedCniDelCalls
-  readonly #attachmentMutex = new KeyedMutex()
+  readonly #attachmentQueue = new SerialQueue()
   /** The ADDs in progress, keyed by attachment (a container's interface on a network). */
   readonly #pendingAdds = new Map<string, Set<PendingAdd>>()
   /** When the agent stopped being ready to give containers addresses. Undefined while it is ready. */
@@ -93,7 +93,7 @@ export class CniCallHandler {
     this.#statusFailure()
     for (const [key, attachment] of this.#pendingRollbacks) {
       if (this.#pendingAdds.has(key)) continue
-      await this.#attachmentMutex.runExclusive(key, async () => {
+      await this.#attachmentQueue.runFor(key, async () => {
         if (this.#pendingRollbacks.has(key)) await this.#rollBackAdd(key, attachment)
       })
     }
@@ -166,7 +166,7 @@ export class CniCallHandler {
       if (waiting.has(key))
         return await caller.sendResponse(failureResponse(pendingDelFailure, call))
       mine.mayProceed = true
-      return await this.#attachmentMutex.runExclusive(key, () =>
+      return await this.#attachmentQueue.runFor(key, () =>
         this.#addUnderLock(request, call, { caller, mine, key }),
       )
     } finally {
@@ -250,7 +250,7 @@ export class CniCallHandler {
     const key = attachmentKey(attachment)
     const moment = timestampOfCall(call)
     this.#cancelAddsUntil(key, moment.uptimeMs)
-    const isReleased = await this.#attachmentMutex.runExclusive(key, async () => {
+    const isReleased = await this.#attachmentQueue.runFor(key, async () => {
       // Skip a stale DEL: the plugin process that sent it has stopped waiting, and the runtime has since recreated the
       // container. Executing it would release the new container's leases.
       if (
@@ -283,7 +283,7 @@ export class CniCallHandler {
     const ready = [...(this.#pendingAdds.get(key) ?? [])].filter(({ mayProceed }) => mayProceed)
     // Drop the DEL if a later ADD for the same container is in progress, because that ADD now owns the leases.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
-    return this.#attachmentMutex.runExclusive(key, async () => {
+    return this.#attachmentQueue.runFor(key, async () => {
       const isOver =
         this.#hasLeaseNewerThanCall(attachment, moment) ||
         (await this.#releaseLeasesForDel(request))
@@ -333,7 +333,7 @@ export class CniCallHandler {
         const life = answers[at]?.life
         const isThere = life === 'alive' || life === 'elsewhere'
         if ((isThere && lease.witness.bootId === now.bootId) || this.#pendingAdds.has(key)) return
-        await this.#attachmentMutex.runExclusive(key, async () => {
+        await this.#attachmentQueue.runFor(key, async () => {
           const isSame = this.#leasesOf(lease.attachment).some(
             ({ address, sinceMs }) =>
               address.text === lease.address.text && sinceMs === lease.sinceMs,

@@ -7,6 +7,7 @@ import { pickStarlingLabels, type Workload } from '../../core/addresses/workload
 import { invariant } from '../../core/step/invariant.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import { type DockerClient, ignoreNotFound } from '../docker/docker-client.ts'
 import { readOwnContainerId } from '../docker/dockerd.ts'
 import { dockerWorkload } from '../docker/workload.ts'
@@ -39,15 +40,10 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       )
       .map(({ address }) => address.text)
   })
-  let lastWrite: Promise<unknown> = Promise.resolve()
-  const write = (work: () => Promise<void>): Promise<void> => {
-    const result = lastWrite.then(work)
-    lastWrite = Promise.allSettled([result])
-    return result
-  }
+  const writes = new SerialQueue()
   const warn = (thrown: unknown) =>
     log.warn(`cannot write the files of starling compose: ${errorMessageOf(thrown)}`)
-  const save = (): void => void write(() => store.save()).catch(warn)
+  const save = (): void => void writes.run(() => store.save()).catch(warn)
 
   const tellCore = (): void => {
     const containers = tracker.containers?.map((each) => withoutDoubtfulMac(each, store))
@@ -82,7 +78,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     )
   }
   const discard = (containers: readonly DeclaredContainer[], names: readonly string[]) =>
-    write(async () => {
+    writes.run(async () => {
       store.containers = store.containers.filter((each) => !containers.includes(each))
       tellCore()
       await Promise.all([files.remove(names), store.save()])
@@ -106,14 +102,16 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     clock,
     compose,
     apply: (orderOf) =>
-      write(async () => {
-        for (const { name } of store.projects) await files.setSearchOrder(name, orderOf(name))
-      }).catch(warn),
+      writes
+        .run(async () => {
+          for (const { name } of store.projects) await files.setSearchOrder(name, orderOf(name))
+        })
+        .catch(warn),
   })
   await store.load()
   await files.load().catch(warn)
   if (store.projects.length + store.containers.length > 0 || store.expected !== 'plain') tellCore()
-  const updateOwnName = ({ mac }: Lease) => write(() => files.updateOwnName(mac)).catch(warn)
+  const updateOwnName = ({ mac }: Lease) => writes.run(() => files.updateOwnName(mac)).catch(warn)
   const servicesElsewhere = (project: string): string[] =>
     compose
       .placementsIn(project, [])
@@ -158,7 +156,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     formerMacsOf: (project) => store.formerMacs.filter((each) => each.project === project),
     async assign(request) {
       const { project, mounts, remove, reservation } = request
-      await write(async () => {
+      await writes.run(async () => {
         store.assign(request)
         if (reservation) reservations.set(project, reservation)
         tellCore()

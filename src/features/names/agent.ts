@@ -13,6 +13,7 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { FlowTraceHook } from '../../ports/host-inspector.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import { dnsListenPort } from './core/table.ts'
 import { DnsForwarder } from './dns-forwarder.ts'
 import type { DnsSettings } from './feature.ts'
@@ -76,11 +77,9 @@ export async function start(
     const [failed] = [...listeners].filter(([, state]) => isBindFailure(state))
     report(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
   }
-  let listening = Promise.resolve()
-  const queueListenerUpdate = (wanted = gateways): Promise<void> => {
-    listening = listening.then(() => reconcileListeners(wanted()))
-    return listening
-  }
+  const listenerUpdates = new SerialQueue()
+  const queueListenerUpdate = (wanted = gateways): Promise<void> =>
+    listenerUpdates.run(() => reconcileListeners(wanted()))
 
   const unsubscribe = context.effects.subscribe({
     'bridge-configured': () => void queueListenerUpdate(),
