@@ -3,9 +3,11 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
+import { errorCodeOf } from '../ports/errors.ts'
 import { formatOperatorKey } from '../wire/credential.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
+import { CommandError } from './session.ts'
 
 export interface OperatorSigningKey {
   readonly cluster: string
@@ -20,7 +22,9 @@ export async function loadOperatorKey(directory: string): Promise<OperatorSignin
   let written: string
   try {
     written = decodeLines(await readFile(file)).join('\n')
-  } catch {
+  } catch (thrown) {
+    if (errorCodeOf(thrown) !== 'ENOENT')
+      return `cannot read ${file} (${errorCodeOf(thrown)}): run it as the key's owner`
     return `there is no operator key in ${directory}: make one with starling admin init, or name its directory with --dir`
   }
   const cluster = /^cluster (\S+)$/m.exec(written)?.[1]
@@ -41,7 +45,15 @@ export async function loadOperatorKey(directory: string): Promise<OperatorSignin
  */
 async function allocateSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')
-  const last = Number(await readFile(file, 'utf8').catch(() => '0'))
+  const last = Number(
+    await readFile(file, 'utf8').catch((thrown) => {
+      if (errorCodeOf(thrown) === 'ENOENT') return 0
+      throw new CommandError(
+        'unreadable',
+        `cannot read ${file} (${errorCodeOf(thrown)}): run it as the key's owner`,
+      )
+    }),
+  )
   const serial = Math.max(Number.isSafeInteger(last) ? last + 1 : 0, Date.now())
   await replaceFileAtomically(file, `${serial}\n`, 0o600)
   return serial

@@ -5,15 +5,15 @@
 
 import { readFile } from 'node:fs/promises'
 import { overwriteFile } from '../adapters/host/atomic-file.ts'
+import { ignoreMissingFile } from '../ports/errors.ts'
 
 export const enforcedSettingsFileOf = (settingsFile: string): string => `${settingsFile}.enforced`
 
-/** A missing or unreadable file lists nothing. */
-export const readEnforcedSettings = (settingsFile: string): Promise<string[]> =>
-  readFile(enforcedSettingsFileOf(settingsFile), 'utf8').then(
-    (text) => text.match(/\S+/g) ?? [],
-    () => [],
-  )
+/** A missing file lists nothing. Rejects if the file cannot be read. */
+export async function readEnforcedSettings(settingsFile: string): Promise<string[]> {
+  const text = await readFile(enforcedSettingsFileOf(settingsFile), 'utf8').catch(ignoreMissingFile)
+  return text?.match(/\S+/g) ?? []
+}
 
 /** Writes in place, because the systemd unit lets the agent change only this one file of the directory. */
 export const writeEnforcedSettings = (

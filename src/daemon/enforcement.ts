@@ -30,7 +30,15 @@ export async function addEnforcement(
     )
     if (sets) tables.set(table.name, sets)
   }
-  const listed = settingsFile ? await readEnforcedSettings(settingsFile) : []
+  const listed = settingsFile
+    ? await readEnforcedSettings(settingsFile).catch((thrown) => {
+        // Only a staged setting could be taken back.
+        if (config.staged.length === 0) return []
+        throw new Error(
+          `cannot read ${enforcedSettingsFileOf(settingsFile)} (${errorCodeOf(thrown)}), which says whether a staged setting is in effect: let the agent read it, or remove the setting staged`,
+        )
+      })
+    : []
   const inEffect = [...new Set([...(stored.own.inEffect ?? []), ...listed])]
   return { ...stored, tables, own: { ...stored.own, ...(inEffect.length > 0 && { inEffect }) } }
 }
@@ -48,7 +56,8 @@ export async function alsoStoreBesideSettings(
   log: Pick<Log, 'warn'>,
 ): Promise<Store> {
   if (!settingsFile) return store
-  let listed: readonly string[] = await readEnforcedSettings(settingsFile)
+  // If the file cannot be read, it is written once a setting takes effect.
+  let listed: readonly string[] = await readEnforcedSettings(settingsFile).catch(() => [])
   return {
     ...store,
     async persistOwnState(own) {

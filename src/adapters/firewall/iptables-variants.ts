@@ -2,6 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import type { Family } from '../../core/ip/address.ts'
+import { errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { ignoreMissingProgram, runProgram } from './program.ts'
 
 export interface IptablesVariantDump {
@@ -92,7 +93,8 @@ export async function dumpIptablesVariants(
     return true
   }
   const hasNft = await add(`${plain}-nft`)
-  const tables = await readLoadedTables(family)
+  const tables = await readLoadedTables(family).catch(errorMessageOf)
+  if (typeof tables === 'string') return { found, readError: tables }
   const isLoaded = table ? tables.includes(table) : tables.length > 0
   const hasLegacy = isLoaded && (await add(`${plain}-legacy`))
   const hasPlain = !hasNft && !hasLegacy && (await add(plain))
@@ -106,13 +108,15 @@ export async function dumpIptablesVariants(
 export const isLegacyIptablesDefault = async (): Promise<boolean> =>
   (await runProgram(['iptables', '--version']).catch(() => '')).includes('legacy')
 
-/** Returns the loaded tables of legacy iptables in both families, as text that changes whenever they do. */
+/** Returns the loaded tables of legacy iptables in both families, as text that changes whenever they do. A user without root sees none. */
 export const listLegacyIptablesTables = async (): Promise<string> =>
-  (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames))).flat().join()
+  (await Promise.all(([4, 6] as const).map(readLegacyIptablesTableNames)).catch(() => []))
+    .flat()
+    .join()
 
 export async function readLegacyIptablesTableNames(family: Family): Promise<readonly string[]> {
   const file = `/proc/net/ip${family === 4 ? '' : '6'}_tables_names`
-  // Treat an unreadable file as empty, because kernels without legacy iptables do not have this file.
-  const names = await readFile(file, 'utf8').catch(() => '')
+  // Kernels without legacy iptables do not have this file.
+  const names = (await readFile(file, 'utf8').catch(ignoreMissingFile)) ?? ''
   return names.split('\n').filter((name) => name !== '')
 }

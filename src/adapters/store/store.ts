@@ -9,7 +9,7 @@ import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { StoredState } from '../../core/vocabulary/effect.ts'
 import { migrateListsInRecords } from '../../migrations/lists-in-records.ts'
-import { errorMessageOf } from '../../ports/errors.ts'
+import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import { SerialQueue } from '../../ports/serial-queue.ts'
 import type { Store } from '../../ports/store.ts'
 import {
@@ -30,7 +30,7 @@ import {
   packOwnState,
   type StateFileKind,
 } from './state-file-codec.ts'
-import { invalidContentError } from './store-error.ts'
+import { invalidContentError, unreadableFileError } from './store-error.ts'
 
 /**
  * Opens the store of the node `self`. Call `loadOrCreateIdentity` first, which creates the directory. Rejects with a
@@ -90,25 +90,25 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !hasCachedPeers(directory)) ? [] : record.pools
   } catch {
-    // Ignore all errors. A missing file is normal on a new host, and the agent reports any other failure when it opens
-    // the store.
+    // No agent starts with this state, and the agent says why.
     return []
   }
 }
 
-/** Returns none if the state cannot be read, which the agent reports. */
-export function readStoredLockOuts(directory: string): readonly LockedOutNode[] {
-  try {
-    return readOwnStateSync(directory)?.rotation?.lockedOut ?? []
-  } catch {
-    return []
-  }
-}
+/** Throws a StoreError if the state cannot be read, because a key must not be judged without its lock-outs. */
+export const readStoredLockOuts = (directory: string): readonly LockedOutNode[] =>
+  readOwnStateSync(directory)?.rotation?.lockedOut ?? []
 
 function readOwnStateSync(directory: string): StoredState['own'] | undefined {
-  const bytes = readFileSync(pathOf({ directory, name: 'own' }))
-  const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
-  return unframed.ok ? decodeOwnState(unframed.contents) : undefined
+  const place = { directory, name: 'own' } as const
+  let bytes: Buffer
+  try {
+    bytes = readFileSync(pathOf(place))
+  } catch (thrown) {
+    if (errorCodeOf(thrown) === 'ENOENT') return undefined
+    throw unreadableFileError(pathOf(place), thrown)
+  }
+  return decodeOrThrow(bytes, { place, owner: 'any' }, decodeOwnState)
 }
 
 function hasCachedPeers(directory: string): boolean {
@@ -118,13 +118,22 @@ function hasCachedPeers(directory: string): boolean {
   return !unframed.ok || !Array.isArray(unframed.contents) || unframed.contents.length > 0
 }
 
+type StateFileLocation = FileLocation & { readonly name: StateFileKind }
+
 async function readStateFile<T>(
-  place: FileLocation & { readonly name: StateFileKind },
+  place: StateFileLocation,
   owner: NodeId,
   decode: (contents: unknown) => T,
 ): Promise<T | undefined> {
   const bytes = await readIfPresent(place)
-  if (!bytes) return undefined
+  return bytes && decodeOrThrow(bytes, { place, owner }, decode)
+}
+
+function decodeOrThrow<T>(
+  bytes: Buffer,
+  { place, owner }: { readonly place: StateFileLocation; readonly owner: NodeId | 'any' },
+  decode: (contents: unknown) => T,
+): T {
   const unframed = decodeStateFile(bytes, { kind: place.name, owner })
   if (!unframed.ok) throw invalidContentError(unframed.code, pathOf(place), unframed.detail)
   try {

@@ -57,13 +57,23 @@ export const listAgentTraces = ({ protocol, table, bridge }: Config): Trace[] =>
 export async function findSwitches({ loaded: { config }, features }: Host): Promise<Undo[]> {
   const name = firewallTableName(config.protocol)
   const { filtersBridge } = await findFirewallLeftovers(name, listOwnNftTables(features))
-  const { unused = [], inherited = [] } = await classifyForwarding(config.bridge)
+  const { unused = [], inherited = [], unknown = [] } = await classifyForwarding(config.bridge)
   return [
     ...inherited.map(
       (family): Change => ({
         subject: 'firewall',
         action: ['leave', `IPv${family} forwarding on, because another program relies on it`],
         run: async () => disownForwarding(family),
+      }),
+    ),
+    ...unknown.map(
+      (family): Change => ({
+        subject: 'warning',
+        action: [
+          'leave',
+          `IPv${family} forwarding on, because iptables-save or nft cannot list the rules for NAT: fix that, and run starling down again`,
+        ],
+        run: async () => undefined,
       }),
     ),
     ...unused.map((family): Trace => ({ kind: 'forwarding', family: `${family}` })),

@@ -28,6 +28,7 @@ import { stringifySetting } from '../../config/config.ts'
 import { listFirewallNeeds } from '../../config/firewall-needs.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { describeFirewallNeed } from '../../core/kernel/firewall-needs.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../step-reporter.ts'
@@ -136,8 +137,12 @@ async function dropStepsInPlace(steps: readonly FirewallStep[]): Promise<Firewal
   const missing: FirewallStep[] = []
   for (const step of steps) {
     const rules = isCommand(step) ? (step.adds ?? []) : []
-    // If the firewall does not answer, the command itself reports that.
-    const found = await Promise.all(rules.map((rule) => hasRule(rule).catch(() => false)))
+    const found = await Promise.all(rules.map(hasRule)).catch((thrown) => {
+      throw new CommandError(
+        'firewall-not-opened',
+        `cannot ask the firewall for its rules (${errorMessageOf(thrown)}): fix that, and run this command again`,
+      )
+    })
     if (rules.length === 0 || found.includes(false)) missing.push(step)
   }
   return missing

@@ -22,9 +22,9 @@ export function watchPlugins(
       // An inspection runs each plugin, so repeat it only after a change.
       const changedAt = await modificationTimes([defaultConfDir, ...defaultPluginDirectories])
       if (changedAt === inspectedAt) return findings
-      // Doctor does not call an unreadable directory a failure either.
-      findings = await checkPluginsInUse().catch(() => [])
-      inspectedAt = changedAt
+      // A failed inspection neither adds nor clears a finding, and is repeated.
+      const found = await checkPluginsInUse().catch(() => undefined)
+      if (found) [findings, inspectedAt] = [found, changedAt]
       return findings
     },
   })

@@ -37,8 +37,11 @@ export async function readPodmanRows(
   ids: readonly string[],
 ): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
-  const files = (await findPodmanGraphRoots()).map((root) => join(root, 'db.sql'))
-  for (const file of files.filter(existsSync)) {
+  const roots = await findPodmanGraphRoots().catch(
+    (thrown) => new PodmanReadFailure("podman's storage.conf", thrown),
+  )
+  if (roots instanceof PodmanReadFailure) return roots
+  for (const file of roots.map((root) => join(root, 'db.sql')).filter(existsSync)) {
     const rows = await runQuery(file, queries[kind], ids)
     if (rows instanceof PodmanReadFailure || rows.size > 0) return rows
   }

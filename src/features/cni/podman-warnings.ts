@@ -51,7 +51,9 @@ export function warnAboutPodmanLabels({
  */
 const isDatabaseExpected = async (): Promise<boolean> =>
   existsSync('/etc/containers') &&
-  !(await findPodmanGraphRoots()).some((root) => existsSync(join(root, 'libpod/bolt_state.db')))
+  !(await findPodmanGraphRoots().catch(() => [])).some((root) =>
+    existsSync(join(root, 'libpod/bolt_state.db')),
+  )
 
 /**
  * Names the running containers that use the network of one of `leases`, and have a label that the network's owner

@@ -3,7 +3,7 @@
 import { chmod, chown, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
-import { errorCodeOf } from '../../ports/errors.ts'
+import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
 import { reorderSearchLine, type SearchOrder } from './core/search-domains.ts'
 import type { MountedFileInfo } from './proto/starling.ts'
@@ -37,7 +37,7 @@ export class MountedFiles {
     if (files.length > 0) this.#searchOrders.delete(project)
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
-      if (file.keep && (await stat(path).catch(() => undefined))?.isFile()) return
+      if (file.keep && (await stat(path).catch(ignoreMissingFile))?.isFile()) return
       this.#macByPath.set(path, macInHostsFile(file.text))
       await removeFileOrItsStandIn(path)
       await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))

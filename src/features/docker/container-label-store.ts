@@ -9,6 +9,7 @@ import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import { createWorkload } from '../../core/addresses/workload.ts'
 import { isDeepEqual } from '../../core/step/equal.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
 
@@ -19,9 +20,13 @@ export class ContainerLabelStore {
   readonly #write: () => Promise<void>
 
   constructor(file: string) {
-    this.#byId = read(file)
+    const stored = read(file)
+    this.#byId = stored ?? new Map()
     // Ignore write errors: disk problems are reported elsewhere, and the data stays in memory.
-    this.#write = coalesceRuns(() => write(file, this.#byId).catch(() => undefined))
+    this.#write = coalesceRuns(async () => {
+      // A file that could not be read may have labels that cannot be recovered, so it is not replaced.
+      if (stored) await write(file, this.#byId).catch(() => undefined)
+    })
   }
 
   get ids(): string[] {
@@ -44,14 +49,14 @@ export class ContainerLabelStore {
   }
 }
 
-function read(file: string): Map<string, WorkloadLabels> {
+function read(file: string): Map<string, WorkloadLabels> | undefined {
   try {
     const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
-  } catch {
-    // The file is missing or unreadable, so start empty and recover the labels from Docker. Recovery fails for a
+  } catch (thrown) {
+    // The labels are then recovered from Docker. Recovery fails for a
     // container whose image has been deleted, and `starling status` reports the failure.
-    return new Map()
+    return errorCodeOf(thrown) === 'ENOENT' ? new Map() : undefined
   }
 }
 

@@ -1,6 +1,6 @@
 /** Warns if the operator has saved the fast path's table with the host's own rules, as `nft list ruleset` does. */
 
-import { readFile } from 'node:fs/promises'
+import { readFileIfKnown } from '../../adapters/firewall/config-files.ts'
 import { nftablesConfigFile } from '../../adapters/firewall/frontends/nftables.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
@@ -16,8 +16,8 @@ export function watchSavedRules(
   const file = nftablesConfigFile()
   const report = createProblemReporter(reportProblem, { code: 'fast-path-saved', subject: file })
   return runRepeatedly(clock, async () => {
-    const saved = await readFile(hostPath(file), 'utf8').catch(() => '')
-    report(`\n${saved}`.includes(`\ntable ${table} {`) ? table : undefined)
+    const saved = readFileIfKnown(hostPath(file))
+    if (saved !== undefined) report(`\n${saved}`.includes(`\ntable ${table} {`) ? table : undefined)
     return checkIntervalMs
   })
 }

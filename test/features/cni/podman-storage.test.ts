@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { findPodmanGraphRoots } from '../../../src/features/cni/podman-storage.ts'
+import { directoryWithUnreadable } from '../../unreadable-files.ts'
 
 const usual = '/var/lib/containers/storage'
 const vendor = 'usr/share/containers/storage'
@@ -56,3 +57,8 @@ for (const [name, files, expected] of cases)
     }
     assert.deepEqual(await findPodmanGraphRoots(root.path), expected)
   })
+
+test('a file that cannot be read may name another directory', async (t) => {
+  const root = directoryWithUnreadable(t, 'etc/containers/storage.conf')
+  await assert.rejects(findPodmanGraphRoots(root), { code: 'ELOOP' })
+})

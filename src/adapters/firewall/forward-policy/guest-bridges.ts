@@ -7,10 +7,12 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { address } from '../../../core/ip/address.ts'
 import { isStarlingBridgeName } from '../../../core/text/device-names.ts'
+import { ignoreMissingFile } from '../../../ports/errors.ts'
 import { readFileOrEmpty } from '../config-files.ts'
 import { isNamedByDocker } from '../docker/bridges.ts'
 import { parseNftTable } from '../nft-chains.ts'
 import { runListing } from '../nft-listing.ts'
+import { ignoreMissingProgram } from '../program.ts'
 
 /** Returns the guests' bridges. `excluded` names the bridges of Docker and starling. */
 export async function findGuestBridges(
@@ -23,14 +25,15 @@ export async function findGuestBridges(
   // Incus and LXD switch forwarding on for any bridge. For another program, NAT shows that it needs forwarding.
   const hasUsualName = (link: string) => /^(incus|lxd)br/.test(link)
   if (candidates.every(hasUsualName)) return candidates
-  const natRules = await readSourceNatRules(iptables)
+  // Only a rule that was read admits guests.
+  const { rules: natRules } = await readSourceNatRules(iptables)
   const isTranslated = (link: string) =>
     networksOf(link).some((network) => natRules.some((rule) => rule.includes(` ${network} `)))
   return candidates.filter((link) => hasUsualName(link) || isTranslated(link))
 }
 
 export const listBridges = async (): Promise<string[]> =>
-  (await readdir('/sys/class/net').catch(() => []))
+  ((await readdir('/sys/class/net').catch(ignoreMissingFile)) ?? [])
     .filter((link) => /^[\w.-]+$/.test(link) && existsSync(`/sys/class/net/${link}/bridge`))
     .sort()
 
@@ -41,9 +44,17 @@ export const isOlderThanDocker = (bridge: string): boolean =>
 export const ifindexOf = (link: string): number =>
   Number(readFileOrEmpty(`/sys/class/net/${link}/ifindex`) || Number.POSITIVE_INFINITY)
 
-/** Returns the rules that masquerade or translate the source of IPv4 packets. Rules that cannot be read are left out. */
-export async function readSourceNatRules(iptables: string): Promise<string[]> {
-  const read = (...words: [string, ...string[]]) => runListing(words).catch(() => '{}')
+/** Returns the rules that masquerade or translate the source of IPv4 packets. */
+export async function readSourceNatRules(
+  iptables: string,
+): Promise<{ rules: string[]; isComplete: boolean }> {
+  let isComplete = true
+  const read = async (...words: [string, ...string[]]) =>
+    (await runListing(words)
+      .catch(ignoreMissingProgram)
+      .catch(() => {
+        isComplete = false
+      })) ?? '{}'
   const rules = (await read(`${iptables}-save`, '-t', 'nat')).split('\n')
   for (const chains of (await read('nft', 'list', 'chains')).split(/^table /m)) {
     const table = /^(?:ip|inet) (?!nat |kube-proxy |starling)\S+/.exec(chains)?.[0]
@@ -52,7 +63,7 @@ export async function readSourceNatRules(iptables: string): Promise<string[]> {
     for (const chain of parseNftTable(listing, new Set()).chains.values())
       rules.push(...chain.map(({ text }) => text))
   }
-  return rules.filter((rule) => /masquerade|snat/i.test(rule))
+  return { rules: rules.filter((rule) => /masquerade|snat/i.test(rule)), isComplete }
 }
 
 /** Returns the IPv4 networks that are routed to a link, also while it has no carrier. */

@@ -4,7 +4,12 @@ import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { Family } from '../../../core/ip/address.ts'
 import { hostPath } from '../../../ports/host-path.ts'
-import { findFiles, readFileOrEmpty, readWithoutComments } from '../config-files.ts'
+import {
+  findFiles,
+  readFileIfKnown,
+  readFileOrEmpty,
+  readWithoutComments,
+} from '../config-files.ts'
 
 /** The common places besides sysctl.d where an operator enables forwarding at boot. */
 const bootConfigGlobs = [
@@ -30,14 +35,21 @@ export function isConfiguredAsRouter(family: Family, root = hostPath('/')): bool
     new RegExp(`^\\s*IPMasquerade\\s*=\\s*(both|${family === 4 ? 'ipv4|yes|true' : 'ipv6'})`, 'm'),
     new RegExp(`ip${family === 4 ? '' : 6}tables.* (-P|--policy) FORWARD ACCEPT`),
   ]
-  const texts = findFiles([...bootConfigGlobs, ...filesOfEnabledServices(root)], root).map(
-    readWithoutComments,
-  )
+  const texts = findBootConfigFiles(root).map(readWithoutComments)
   return (
     isForwardingSetBySysctls(family, root) ||
     texts.some((text) => patterns.some((pattern) => pattern.test(text)))
   )
 }
+
+/** False if a file that could make the host a router cannot be read. */
+export const isRouterConfigReadable = (root = hostPath('/')): boolean =>
+  [...findBootConfigFiles(root), ...findSysctlFiles(root)].every(
+    (path) => readFileIfKnown(path) !== undefined,
+  )
+
+const findBootConfigFiles = (root: string): string[] =>
+  findFiles([...bootConfigGlobs, ...filesOfEnabledServices(root)], root)
 
 /** False if dockerd is configured to leave forwarding or the policy alone. */
 export function wouldDockerSetDropPolicy(root = hostPath('/')): boolean {
@@ -69,20 +81,19 @@ export const linksWithGlobalIpv6Address = (): string[] =>
     .map((line) => line.split(/ +/))
     .flatMap(([, , , scope, , link = '']) => (scope === '00' ? link : []))
 
-/**
- * Whether the host's sysctl files enable forwarding. Files apply in name order and the last assignment wins. A file in
- * /etc overrides files with the same name elsewhere.
- */
-function isForwardingSetBySysctls(family: Family, root: string): boolean {
+/** Returns the sysctl files in the order in which they apply. A file in /etc overrides files with the same name elsewhere. */
+function findSysctlFiles(root: string): string[] {
   const paths = ['usr/lib', 'usr/local/lib', 'run', 'etc'].flatMap((folder) =>
     findFiles([`${folder}/sysctl.d/*.conf`], root),
   )
   const byName = new Map(paths.map((path) => [basename(path), path]))
   if (!byName.has('99-sysctl.conf')) byName.set('99-sysctl.conf', join(root, 'etc/sysctl.conf'))
-  const text = [...byName]
-    .sort()
-    .map(([, path]) => readWithoutComments(path))
-    .join('\n')
+  return [...byName].sort().map(([, path]) => path)
+}
+
+/** The last assignment wins. */
+function isForwardingSetBySysctls(family: Family, root: string): boolean {
+  const text = findSysctlFiles(root).map(readWithoutComments).join('\n')
   return (
     text
       .match(new RegExp(`${forwardingSysctlPattern(family)}\\s*=\\s*\\d`, 'g'))

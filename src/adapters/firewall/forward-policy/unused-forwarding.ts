@@ -20,7 +20,7 @@ import { isDockerPossiblyRunning, linksWithGlobalIpv6Address } from './host-sett
  */
 export async function classifyForwarding(
   bridge: string,
-): Promise<Partial<Record<'unused' | 'inherited', Family[]>>> {
+): Promise<Partial<Record<'unused' | 'inherited' | 'unknown', Family[]>>> {
   // Docker's forwarding, and that behind a policy of ours, goes with the policy of FORWARD.
   const families = familiesWhereAgentEnabledForwarding()
     .filter((v) => readSavedForwardingChange(v) !== 'limited')
@@ -29,8 +29,10 @@ export async function classifyForwarding(
   const bridges = await listBridges()
   const others = bridges.filter((link) => link !== bridge)
   if (others.some(isStarlingBridgeName)) return {}
+  const nat = await readSourceNatRules('iptables')
   // Tailscale and CNI's portmap have a rule for marked packets whether or not they route.
-  const hasNat = (await readSourceNatRules('iptables')).some((rule) => !/\bmark\b/.test(rule))
+  const hasNat = nat.rules.some((rule) => !/\bmark\b/.test(rule))
+  if (!hasNat && !nat.isComplete) return { unknown: families }
   const ownIndex = bridges.includes(bridge) ? ifindexOf(bridge) : 0
   const guests = others.filter(
     (link) => hasNat || isNamedByDocker(link) || ifindexOf(link) > ownIndex,

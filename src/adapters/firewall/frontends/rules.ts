@@ -13,8 +13,11 @@ import { ufwComment } from './ufw.ts'
 /** True if the firewall has the rule, whoever has added it. Rejects if the firewall cannot tell. */
 export async function hasRule(rule: FrontendRule): Promise<boolean> {
   if (rule.kind === 'ufw') {
-    const { stdout } = await runSlowProgram(['ufw', 'show', 'added'])
-    return stdout.split('\n').some((line) => line.replace(/ comment .*/, '') === `ufw ${rule.rule}`)
+    const result = await runSlowProgram(['ufw', 'show', 'added'])
+    if (![0, 127].includes(result.exitCode)) throw new Error(firstErrorLine(result))
+    return result.stdout
+      .split('\n')
+      .some((line) => line.replace(/ comment .*/, '') === `ufw ${rule.rule}`)
   }
   if (rule.scope === 'runtime' && !isFirewalldRunning()) return false
   const result = await runSlowProgram(alsoWhileStopped(firewalldCommand(rule, 'query')))
@@ -23,8 +26,8 @@ export async function hasRule(rule: FrontendRule): Promise<boolean> {
   throw new Error(firstErrorLine(result))
 }
 
-/** No, no such zone, no such program, and no such policy. */
-const exitCodesForAbsent = [1, 112, 127, 140]
+/** No, no such service, no such zone, no such program, and no such policy. */
+const exitCodesForAbsent = [1, 101, 112, 127, 140]
 
 /** ufw and firewalld rewrite their files in place, so on a full disk they could lose the operator's rules. */
 export async function changeFirewall(words: CommandLine): Promise<ProgramResult> {

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { CommandError } from '../../../cli/session.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import { createDockerClient } from '../../docker/docker-client.ts'
@@ -107,7 +108,12 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
 
 const defaultHost = 'unix:///var/run/docker.sock'
 
-const readOrEmpty = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
+const readOrEmpty = (path: string): Promise<string> =>
+  readFile(path, 'utf8').catch((thrown) => {
+    const code = errorCodeOf(thrown)
+    if (code === 'ENOENT' || code === 'ENOTDIR') return ''
+    throw new CommandError('unreadable', `cannot read ${path} (${code}): let this user read it`)
+  })
 
 const networksOf = ({ NetworkSettings }: ListedContainer): string[] =>
   Object.keys(NetworkSettings.Networks ?? {})

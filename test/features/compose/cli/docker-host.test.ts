@@ -1,0 +1,11 @@
+/** Tests which dockerd `starling compose` talks to. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { findDockerSocket } from '../../../../src/features/compose/cli/docker-host.ts'
+import { directoryWithUnreadable } from '../../../unreadable-files.ts'
+
+test('a configuration that cannot be read may name another context', async (t) => {
+  t.mock.property(process, 'env', { DOCKER_CONFIG: directoryWithUnreadable(t, 'config.json') })
+  await assert.rejects(findDockerSocket(), { code: 'unreadable' })
+})
