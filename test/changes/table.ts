@@ -111,6 +111,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/daemon/**', [...smoke, 'e2e/{agent-*,misconfigured,problems,restore}', '**/discover']],
   ['src/messages/**', output],
   ['src/{ports/**,runtime/**,*.ts}', smoke],
+  ['src/starling.ts', ['runtimes/old-node']],
   ['src/wire/**', [...mixedClusters, 'api/descriptor', 'e2e/{attacks-by-bytes,restore}']],
 
   // These subjects lie in several layers, and their files are named after them.

@@ -494,8 +494,9 @@ function rule(): void {
       `-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER ${shortcutRule}\n-A DOCKER-USER ${jump}\n-A DOCKER-USER -j RETURN\n`,
     )
     assert.equal(forward(), `-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n${late}`)
+    const running = sh('iptables-nft -S')
     await firewall.stop()
-    assert.doesNotMatch(sh('iptables-nft -S DOCKER-USER'), /connmark/, 'earlier versions lack that')
+    assert.equal(sh('iptables-nft -S'), running, 'a stop leaves the rules as they are')
     firewall = started()
     await configure(opening(4))
     await configure(nothing)

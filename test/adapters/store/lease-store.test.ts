@@ -90,7 +90,7 @@ describe('the file of the leases', () => {
     assert.deepEqual(await readBack(), { leases: [], resting: [] })
   })
 
-  it('keeps names with their lease, also if an earlier version grants the address again', async () => {
+  it('keeps names with their lease, and not with a later lease of the address', async () => {
     const { store } = await opened()
     const [a, b] = ['172.16.8.2', '172.16.8.3'].map(leaseOf) as [Lease, Lease]
     const first = {

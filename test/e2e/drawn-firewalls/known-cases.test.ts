@@ -116,7 +116,7 @@ if (await rerunOffline(import.meta.url))
       assert.deepEqual(await answered(['peer', 'neighbour', 'branch'], 'container'), ['peer'])
     })
 
-    await t.test('the wide policy of earlier versions is narrowed without iptables', async () => {
+    await t.test('a policy starling-in that admits anybody is narrowed', async () => {
       host.load({ ...firewalld, refusal: 'none' })
       sh(`firewall-cmd --permanent --new-policy=starling-in
         for option in add-ingress-zone=ANY add-egress-zone=trusted set-target=ACCEPT; do
