@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { readSourceNatRules } from '../src/adapters/firewall/forward-policy/guest-bridges.ts'
-import { isRouterConfigReadable } from '../src/adapters/firewall/forward-policy/host-settings.ts'
+import { findUnreadableRouterConfig } from '../src/adapters/firewall/forward-policy/host-settings.ts'
 import { hasRule } from '../src/adapters/firewall/frontends/rules.ts'
 import { dumpIptablesVariants } from '../src/adapters/firewall/iptables-variants.ts'
 import { environmentForChildPrograms } from '../src/adapters/firewall/program.ts'
@@ -25,8 +25,9 @@ function withPrograms(t: TestContext, exitCode: number): void {
 }
 
 test('a sysctl file may make the host a router', (t) => {
-  assert.ok(isRouterConfigReadable(directoryWithUnreadable(t)))
-  assert.ok(!isRouterConfigReadable(directoryWithUnreadable(t, 'etc/sysctl.conf')))
+  assert.equal(findUnreadableRouterConfig(directoryWithUnreadable(t)), undefined)
+  const root = directoryWithUnreadable(t, 'etc/sysctl.conf')
+  assert.equal(findUnreadableRouterConfig(root), join(root, 'etc/sysctl.conf'))
 })
 
 for (const exitCode of [0, 1])

@@ -57,7 +57,9 @@ export const listAgentTraces = ({ protocol, table, bridge }: Config): Trace[] =>
 export async function findSwitches({ loaded: { config }, features }: Host): Promise<Undo[]> {
   const name = firewallTableName(config.protocol)
   const { filtersBridge } = await findFirewallLeftovers(name, listOwnNftTables(features))
-  const { unused = [], inherited = [], unknown = [] } = await classifyForwarding(config.bridge)
+  // `down` has refused before this, and the other commands leave forwarding as it is.
+  const groups = await classifyForwarding(config.bridge).catch(() => undefined)
+  const { unused = [], inherited = [] } = groups ?? {}
   return [
     ...inherited.map(
       (family): Change => ({
@@ -66,19 +68,17 @@ export async function findSwitches({ loaded: { config }, features }: Host): Prom
         run: async () => disownForwarding(family),
       }),
     ),
-    ...unknown.map(
-      (family): Change => ({
-        subject: 'warning',
-        action: [
-          'leave',
-          `IPv${family} forwarding on, because iptables-save or nft cannot list the rules for NAT: fix that, and run starling down again`,
-        ],
-        run: async () => undefined,
-      }),
-    ),
     ...unused.map((family): Trace => ({ kind: 'forwarding', family: `${family}` })),
     ...(filtersBridge ? [{ kind: 'bridge-flags', name: config.bridge } as const] : []),
   ]
+}
+
+/** Throws if forwarding could neither be switched off nor be left to another program. */
+export async function assertForwardingCanEnd({ bridge }: Config): Promise<void> {
+  if (hasContainersOn(bridge)) return
+  await classifyForwarding(bridge).catch((thrown) => {
+    throw new CommandError('not-removed', `nothing was changed, because ${errorMessageOf(thrown)}`)
+  })
 }
 
 export async function planTraceRemoval(host: Host, trace: Trace): Promise<Change | undefined> {

@@ -11,7 +11,13 @@ import { isStarlingBridgeName, tunnelDeviceName } from '../../core/text/device-n
 import { formatShortList } from '../../core/text/format-list.ts'
 import { toPrintable } from '../../core/text/printable.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
-import { findSwitches, hasLink, listLinks, planRulesRemoval } from '../changes/agent-traces.ts'
+import {
+  assertForwardingCanEnd,
+  findSwitches,
+  hasLink,
+  listLinks,
+  planRulesRemoval,
+} from '../changes/agent-traces.ts'
 import type { Host } from '../changes/area.ts'
 import { type AreaName, areaNames } from '../changes/entry.ts'
 import { HostChanges, journalOf } from '../changes/host-changes.ts'
@@ -90,6 +96,7 @@ async function removeOnlyRules({
       'already-running',
       'nothing was changed, because the agent would restore its rules: stop it first',
     )
+  await assertForwardingCanEnd(config)
   const rules = await planRulesRemoval(host, config.protocol, 'until-next-start')
   const tunnel = { kind: 'link', name: tunnelDeviceName(config.protocol) } as const
   await changes.undo([...(await findSwitches(host)), tunnel, ...(rules ? [rules] : [])])
@@ -112,6 +119,7 @@ async function takeDown(teardown: Teardown): Promise<void> {
     return found
   }
   const leftovers = await findUnusedLeftovers()
+  await assertForwardingCanEnd(installation.config)
   await withAgentRunning(installation, steps, async () => {
     await undoAreas(teardown, leftovers, ['networks'])
     // A network may have stayed because a container has just started on it.

@@ -7,10 +7,9 @@ import type {
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
 import type { AgentContext } from '../step/agent-context.ts'
+import { forwardingSysctls } from '../text/forwarding-sysctls.ts'
 import type { Problem } from '../vocabulary/note.ts'
 import type { KernelResource } from './reconciler.ts'
-
-const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
 export class IpForwardingResource implements KernelResource<DesiredForwardingState> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }

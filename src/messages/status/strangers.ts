@@ -1,8 +1,7 @@
 /** The rows of `starling status` about machines outside the cluster. A refusal is no problem: the setting asks for it. */
 
+import { forwardingSysctls } from '../../core/text/forwarding-sysctls.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
-
-const forwardingSysctls = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
 const familyOf = (address: string): 4 | 6 => (address.includes(':') ? 6 : 4)
 

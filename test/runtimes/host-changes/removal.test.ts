@@ -151,6 +151,34 @@ test('removing starling deletes nothing that it did not make', (t) =>
           assert.equal(await host.sh(switches), '0\n0\n0')
           await eventually(host, 'starling down --delete-settings')
         })
+      const bySysctl = 'sysctl -w net.ipv4.ip_forward=0 net.ipv4.conf.all.accept_redirects=0'
+      const unreadable = [
+        ['a sysctl file', 'ln -s own.conf /etc/sysctl.d/own.conf', 'rm /etc/sysctl.d/own.conf'],
+        [
+          'the rules for NAT',
+          'mv /usr/sbin/iptables-save .; ln -s /bin/false /usr/sbin/iptables-save',
+          bySysctl,
+        ],
+      ] as const
+      for (const [what, harm, advised] of unreadable)
+        await t.test(`also if ${what} cannot be read`, async () => {
+          await host.sh(`${up}; ${harm}`)
+          for (const removal of [
+            'starling down',
+            'systemctl stop starling; starling down --rules-only',
+          ]) {
+            const { stderr } = await host.tryScript(removal)
+            assert.equal(await isRouted(), false, removal)
+            assert.match(stderr, new RegExp(`nothing was changed.* run ${bySysctl} if`))
+          }
+          await host.tryScript('systemctl start starling; starling status --wait; starling leave')
+          assert.equal(await isRouted(), false, 'starling leave')
+          await host.sh(advised)
+          await eventually(host, 'starling down --delete-settings')
+          await host.sh('[ ! -L iptables-save ] || mv iptables-save /usr/sbin')
+          assert.equal(await isRouted(), false)
+          assert.equal(await host.sh(switches), '0\n0\n0')
+        })
       await t.test('unless guests have come to rely on that', async () => {
         await host.sh(`${open}; ip link add virbr0 up type bridge; ip address add 192.168.122.1/24 dev virbr0
           starling down`)

@@ -6,7 +6,7 @@ import type { DesiredForwardRules } from '../../../core/kernel/resources.ts'
 import { families } from '../../../core/kernel/tables/table.ts'
 import { hostPath } from '../../../ports/host-path.ts'
 import { readFileOrEmpty } from '../config-files.ts'
-import { isConfiguredAsRouter, isRouterConfigReadable } from './host-settings.ts'
+import { isConfiguredAsRouter } from './host-settings.ts'
 
 const forwardingChanges = [
   /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
@@ -84,12 +84,9 @@ export const findUnrecordedChanges = ({ pools, policy }: DesiredForwardRules): F
           pools.some(({ prefix }) => prefix.family === family))),
   )
 
-/** Returns the address families for which forwarding is known to be enabled only because of starling. */
+/** Returns the address families for which forwarding is enabled only because of starling. */
 export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   families.filter(
     (v) =>
-      readSavedForwardingChange(v) !== 'none' &&
-      !isForwardingOff(v) &&
-      !isConfiguredAsRouter(v) &&
-      isRouterConfigReadable(),
+      readSavedForwardingChange(v) !== 'none' && !isForwardingOff(v) && !isConfiguredAsRouter(v),
   )

@@ -42,10 +42,10 @@ export function isConfiguredAsRouter(family: Family, root = hostPath('/')): bool
   )
 }
 
-/** False if a file that could make the host a router cannot be read. */
-export const isRouterConfigReadable = (root = hostPath('/')): boolean =>
-  [...findBootConfigFiles(root), ...findSysctlFiles(root)].every(
-    (path) => readFileIfKnown(path) !== undefined,
+/** Returns a file that could make the host a router, and cannot be read. */
+export const findUnreadableRouterConfig = (root = hostPath('/')): string | undefined =>
+  [...findBootConfigFiles(root), ...findSysctlFiles(root)].find(
+    (path) => readFileIfKnown(path) === undefined,
   )
 
 const findBootConfigFiles = (root: string): string[] =>
