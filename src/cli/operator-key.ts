@@ -23,8 +23,7 @@ export async function loadOperatorKey(directory: string): Promise<OperatorSignin
   try {
     written = decodeLines(await readFile(file)).join('\n')
   } catch (thrown) {
-    if (errorCodeOf(thrown) !== 'ENOENT')
-      return `cannot read ${file} (${errorCodeOf(thrown)}): run it as the key's owner`
+    if (errorCodeOf(thrown) !== 'ENOENT') return describeUnreadable(file, thrown)
     return `there is no operator key in ${directory}: make one with starling admin init, or name its directory with --dir`
   }
   const cluster = /^cluster (\S+)$/m.exec(written)?.[1]
@@ -48,10 +47,7 @@ async function allocateSerial(directory: string): Promise<number> {
   const last = Number(
     await readFile(file, 'utf8').catch((thrown) => {
       if (errorCodeOf(thrown) === 'ENOENT') return 0
-      throw new CommandError(
-        'unreadable',
-        `cannot read ${file} (${errorCodeOf(thrown)}): run it as the key's owner`,
-      )
+      throw new CommandError('unreadable', describeUnreadable(file, thrown))
     }),
   )
   const serial = Math.max(Number.isSafeInteger(last) ? last + 1 : 0, Date.now())
@@ -74,3 +70,6 @@ export function parseFutureTime(text: string): number | undefined {
       : now + Number(amount) * msPerUnit[unit as keyof typeof msPerUnit]
   return ms > now ? ms : undefined
 }
+
+const describeUnreadable = (file: string, thrown: unknown): string =>
+  `cannot read ${file} (${errorCodeOf(thrown)}): run it as the key's owner`

@@ -18,6 +18,9 @@ import { keyChangesFileOf } from '../config/key-changes.ts'
 import { configFileEnvVarName } from '../config/names.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
 
+const closedByDefaultComment =
+  '# A new cluster begins with allowFrom: none. This line lets earlier versions join it.'
+
 /** `lines` are those that the present format does not explain. `files` are needless once the entries are stored. */
 export async function readFormerFormats(
   lines: readonly string[],
@@ -141,10 +144,7 @@ function adoptFile(path: string): Entry[] {
   if (!isRegularFile(path)) return []
   const contents = readFileSync(path)
   const hasOwnComment = (contents.toString().match(/(?<=^|\s)#.*/g) ?? []).some(
-    (text) =>
-      !/^# (Written by starling up\.|A new cluster begins with allowFrom: none\. This line lets earlier versions join it\.$)/.test(
-        text,
-      ),
+    (text) => !text.startsWith('# Written by starling up.') && text !== closedByDefaultComment,
   )
   const isEdited = hasOwnComment || wasEditedInPlace(path)
   return [isEdited ? editedFile(path) : fileEntry(path, contents)]

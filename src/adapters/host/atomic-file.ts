@@ -27,7 +27,6 @@ const createAtomicWriter =
       await rm(tempPath, { force: true }).catch(() => undefined)
       throw thrown
     }
-    if (publish === link) await rm(tempPath, { force: true })
     await syncDirectory(dirname(path))
   }
 
@@ -69,7 +68,10 @@ export const draftPathOf = (path: string): string => `${path}.starling-draft`
 export const replaceFileAtomically: AtomicWriter = createAtomicWriter(rename)
 
 /** Creates a file atomically. Rejects with EEXIST if it already exists. */
-export const createNewFileAtomically: AtomicWriter = createAtomicWriter(link)
+export const createNewFileAtomically: AtomicWriter = createAtomicWriter(async (tempPath, path) => {
+  await link(tempPath, path)
+  await rm(tempPath, { force: true })
+})
 
 /**
  * Creates or overwrites a small file in place, as a bind mount requires. The file is never empty in between, because

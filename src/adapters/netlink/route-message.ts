@@ -17,7 +17,6 @@ export interface DecodedRouteMessage {
   readonly length: number
   readonly table: number
   readonly protocol: number
-  readonly scope: number
   readonly type: number
   readonly metric: number
   /**
@@ -86,7 +85,6 @@ function decodeRouteFields(message: NetlinkMessage, family: 4 | 6): DecodedRoute
     length: view.getUint8(at + 1),
     table: view.getUint8(at + 4),
     protocol: view.getUint8(at + 5),
-    scope: view.getUint8(at + 6),
     type: view.getUint8(at + 7),
     metric: 0,
     destinationOffset: 0,

@@ -214,7 +214,7 @@ export interface NodeRecord {
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: AdvertisedTunnelSettings
-  /** What other nodes need to probe their paths to this host. */
+  /** The port and addresses with which other nodes probe their paths to this host. */
   readonly paths?: AdvertisedProbeSettings
   /**
    * The host's external address, and which group of hosts it can reach directly. Present only if the host is behind

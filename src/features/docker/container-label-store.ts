@@ -54,8 +54,8 @@ function read(file: string): Map<string, WorkloadLabels> | undefined {
     const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
   } catch (thrown) {
-    // The labels are then recovered from Docker. Recovery fails for a
-    // container whose image has been deleted, and `starling status` reports the failure.
+    // Either way, the labels are recovered from Docker. That fails for a container whose image has been deleted, which
+    // `starling status` reports.
     return errorCodeOf(thrown) === 'ENOENT' ? new Map() : undefined
   }
 }

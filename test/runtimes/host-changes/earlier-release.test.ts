@@ -8,7 +8,7 @@ import { withLab } from '../../e2e/lab.ts'
 import { projectRoot } from '../../project-root.ts'
 import { DockerHost, makeOwnPackage } from '../docker-host.ts'
 
-/** What 0.4.0 has written for `up --open-firewall --open-forward=false --allow-from 10.9.0.0/16 --dns-resolver none`. */
+/** The files that 0.4.0 wrote for `up --open-firewall --open-forward=false --allow-from 10.9.0.0/16 --dns-resolver none`. */
 const storedEtc = join(projectRoot, 'test/released/0.4.0-09e0612/etc-with-firewalld')
 
 test('the journal takes over from a release without one', (t) =>

@@ -5,8 +5,11 @@
 
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { isAgentOrHostDown, isHostGone } from '../../../core/liveness/failure-report-store.ts'
-import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { publishesContainerList } from '../../../core/records/record.ts'
+import {
+  type NodeId,
+  type NodeRecord,
+  publishesContainerList,
+} from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { labelListName } from './list.ts'

@@ -30,7 +30,7 @@ interface Admitted {
 export interface Report {
   readonly recordedAt: string
   readonly agent: ReturnType<typeof summarize>
-  /** What `admin admit` and `admin revoke` have printed. */
+  /** The output of `admin admit` and `admin revoke`. */
   readonly certificate: string
   readonly revocation: string
   /** From `docker inspect`. */
