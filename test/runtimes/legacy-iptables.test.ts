@@ -40,9 +40,9 @@ test('up lets the service use iptables-legacy, and down undoes that', () =>
     await host.boot()
     await assertWorks()
 
-    // As on a host whose operator has narrowed the unit's capabilities.
+    // As with a unit that lacks the capability. This drop-in sorts before the one that `up` writes.
     await host.sh(`mkdir -p /run/systemd/system/starling.service.d; cd $_
-      printf '%s\\n' [Service] CapabilityBoundingSet=~CAP_NET_RAW > narrow.conf
+      printf '%s\\n' [Service] CapabilityBoundingSet=~CAP_NET_RAW > 00-unit.conf
       rm -r ${dropIns}; systemctl daemon-reload; systemctl restart starling`)
     assert.match(await adviceFor(host, 'firewall-failed'), /run starling up again/)
     await host.sh('starling up')
