@@ -80,7 +80,7 @@ RUN set -eu; \
 # The root will be read-only, so this creates the compiled code that a first start would store. Without /proc, the agent
 # ends by itself.
 RUN chroot /image starling status 2> /dev/null; \
-    chroot /image starling agent 2> /dev/null; \
+    chroot /image starling agent --admit-anyone 2> /dev/null; \
     test -d /image/opt/starling/dist/cache
 
 FROM scratch

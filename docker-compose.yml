@@ -10,6 +10,8 @@ services:
     environment:
       # The service's name resolves to all of its hosts, so that they find each other.
       STARLING_SEED: host
+      # Only these containers are on the project's network. Real hosts need a key.
+      STARLING_ADMIT_ANYONE: "true"
     cap_drop: [ALL]
     cap_add: [NET_ADMIN]
     security_opt: ["no-new-privileges:true"]

@@ -38,7 +38,7 @@ export const compose: Benchmark = async ({ quick, print }) => {
       const plain = await boot()
       const ours = await boot()
       await ours.sh('apt install ./starling_*.deb; starling up --open-firewall --dns-resolver none')
-      for (const isolate of ['off', 'projects']) {
+      for (const isolate of ['off', 'declared']) {
         print(`${name}, isolate ${isolate}`)
         await ours.sh(`starling set isolate=${isolate}`)
         const times = { docker: [] as number[], starling: [] as number[] }

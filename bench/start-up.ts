@@ -133,7 +133,7 @@ function spawnAgent(variant: Variant, host: LabHost): { agent: ChildProcess; sta
     'ip',
     [
       ...['netns', 'exec', host.namespace, process.execPath, variant.program, 'agent'],
-      ...['--name', host.name, '--interface', 'eth0', '--log-format', 'json'],
+      ...['--name', host.name, '--interface', 'eth0', '--log-format', 'json', '--admit-anyone'],
       ...['--state-dir', join(host.directory, 'state'), '--socket', host.socket],
     ],
     { stdio: ['ignore', 'ignore', 'pipe'], env: environment(variant) },

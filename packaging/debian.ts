@@ -38,7 +38,7 @@ const run = promisify(execFile)
 
 const maintainer = 'The starling authors <authors@starling.invalid>'
 /** The libraries that Node needs, in the versions that it is built with. */
-const depends = 'libc6 (>= 2.34), libgcc-s1 (>= 3.4), libstdc++6 (>= 10.2)'
+const depends = 'libc6 (>= 2.34), libgcc-s1 (>= 3.4), libstdc++6 (>= 10.2), nftables'
 const home = 'usr/lib/starling'
 const documents = 'usr/share/doc/starling'
 /** The directories in which Debian's shells look. */
@@ -95,8 +95,12 @@ async function bindToNode(program: string): Promise<void> {
 
 async function addService(root: string, project: string): Promise<void> {
   await place(root, 'usr/lib/systemd/system/starling.service', join(project, 'deploy/systemd'))
-  const dropIn = 'usr/lib/systemd/system/docker.service.d/starling-forwarding.conf'
-  await place(root, dropIn, join(project, 'deploy/systemd'))
+  const dropIns = [
+    'docker.service.d/starling-forwarding.conf',
+    'nftables.service.d/starling-closing.conf',
+  ]
+  for (const dropIn of dropIns)
+    await place(root, `usr/lib/systemd/system/${dropIn}`, join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/sysctl.d/50-starling.conf', join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/systemd/network/00-starling.network', join(project, 'deploy/systemd'))
   const manager = join(project, 'deploy/networkmanager')
@@ -178,7 +182,7 @@ async function addControl(
     ['Maintainer', maintainer],
     ['Installed-Size', kibibytes],
     ['Depends', depends],
-    ['Recommends', 'nftables, iptables, iproute2'],
+    ['Recommends', 'iptables, iproute2'],
     ['Suggests', 'containernetworking-plugins'],
     ['Section', 'net'],
     ['Priority', 'optional'],

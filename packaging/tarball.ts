@@ -24,6 +24,7 @@ import {
 const systemFiles = {
   'etc/systemd/system/starling.service': 'deploy/systemd',
   'etc/systemd/system/docker.service.d/starling-forwarding.conf': 'deploy/systemd',
+  'etc/systemd/system/nftables.service.d/starling-closing.conf': 'deploy/systemd',
   'etc/sysctl.d/50-starling.conf': 'deploy/systemd',
   'etc/systemd/network/00-starling.network': 'deploy/systemd',
   'etc/NetworkManager/conf.d/starling.conf': 'deploy/networkmanager',

@@ -4,14 +4,16 @@ import { enableCompileCache, flushCompileCache, getCompileCacheDir } from 'node:
 import { constants } from 'node:os'
 import { join } from 'node:path'
 import { checkMemoryLimit } from './adapters/host/memory.ts'
+import { hideSecretArguments } from './adapters/host/process-title.ts'
 import type { Feature } from './features/feature.ts'
 
 /** Loads the features lazily, because the agent must install its signal handlers before loading anything else. */
 type FeatureLoader = () => Promise<{ readonly features: readonly Feature[] }>
 
 export async function start(loadFeatures: FeatureLoader): Promise<void> {
-  setUpCompileCache()
   const args = process.argv.slice(2)
+  hideSecretArguments(args)
+  setUpCompileCache()
   const [command, ...rest] = args
   const isAgent = command === 'agent' && !rest.includes('--help') && !rest.includes('-h')
   process.exitCode = await (isAgent ? startAgent(rest, loadFeatures) : startCli(args, loadFeatures))

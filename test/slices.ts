@@ -67,6 +67,8 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/kubernetes/runtimes/kubernetes-nodes.test.ts', 6],
   ['test/runtimes/existing-workloads.test.ts', 6],
   ['test/e2e/missing-modules.test.ts', 7],
+  ['test/features/compose/runtimes/whose-data.test.ts', 9],
+  ['test/features/image/runtimes/ways-of-installing.test.ts', 7],
   ['test/features/kubernetes/runtimes/kubernetes-upgrade.test.ts', 7],
   ['test/native/sanitizers.test.ts', 7],
   ['test/runtimes/closed-cluster.test.ts', 7],

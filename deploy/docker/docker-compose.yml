@@ -30,6 +30,7 @@ services:
     # `npm run docs` writes this list.
     environment:
       STARLING_ACCEPT_PREFIXES:
+      STARLING_ADMIT_ANYONE:
       STARLING_ALLOW_FROM:
       STARLING_ANNOUNCE:
       STARLING_ANTI_ENTROPY_MS:

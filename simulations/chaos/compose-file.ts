@@ -81,6 +81,8 @@ const agentService = (
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,
+    // The earlier version's image is open by default, and does not know the variable.
+    ...(!overrides.get(host)?.image && { STARLING_ADMIT_ANYONE: 'true' }),
     STARLING_DISPLACED_AFTER: '3s',
     STARLING_TENURE_MS: '3s',
     STARLING_REFUSE_UNCLAIMED: 'true',

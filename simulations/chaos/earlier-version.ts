@@ -3,15 +3,13 @@
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { cp, mkdir, mkdtempDisposable, readFile, rename, writeFile } from 'node:fs/promises'
-import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { nodeLicence } from '../../packaging/node.ts'
 import { retryDownload } from '../../setup/download.ts'
+import { earlierVersionsDirectory } from '../lab/earlier-versions-directory.ts'
 import { requirePackages, run, runAllowingFailure } from '../lab/programs.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
-/** Outside the repository, because `npm ci` empties node_modules, and Node would find today's packages from in there. */
-const cache = join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'starling/versions')
 /** A build that was made in another way is not reused. */
 const recipeDigest = createHash('sha256').update(build.toString()).digest('hex').slice(0, 8)
 /** git refuses to read a clone that belongs to another user without this. */
@@ -34,9 +32,9 @@ export async function checkOutEarlierVersion(commit: string): Promise<string | u
   const found = await runAllowingFailure([...git, 'rev-parse', '--verify', `${commit}^{commit}`])
   if (found.exitCode !== 0) return undefined
   const hash = found.stdout.trim()
-  const checkout = join(cache, `${hash}-${recipeDigest}`)
+  const checkout = join(earlierVersionsDirectory, `${hash}-${recipeDigest}`)
   if (existsSync(checkout)) return checkout
-  await mkdir(cache, { recursive: true })
+  await mkdir(earlierVersionsDirectory, { recursive: true })
   // Neither an interrupted run nor a second one at the same time may leave half a build in its place.
   await using draft = await mkdtempDisposable(`${checkout}.`)
   const built = join(draft.path, 'checkout')

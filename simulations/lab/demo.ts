@@ -37,7 +37,7 @@ await runMainWithCleanup(main)
 async function main(): Promise<number | 'stay'> {
   chownBuildOutputOnExit()
   requireRootAndIproute()
-  requirePackages(['gcc', 'libc6-dev'])
+  requirePackages(['gcc', 'libc6-dev', 'nftables'])
   await lab.up()
   // Rebuild the web UI, so that it matches the current sources.
   if (options.ui) await buildPage(join(import.meta.dirname, '../..'))

@@ -16,6 +16,8 @@ export interface KubernetesApiObject {
 
 const childScript = new URL('./fake-kubernetes-inside.ts', import.meta.url).pathname
 
+export const fakeKubernetesKey = '6b'.repeat(32)
+
 export class FakeKubernetes implements AsyncDisposable {
   readonly #host: LabHost
   readonly #program: LineBasedProcess
@@ -27,7 +29,7 @@ export class FakeKubernetes implements AsyncDisposable {
     this.#pendingAcks = pendingAcks
   }
 
-  /** Starts the fake API server. It serves `settings` as the contents of starling's Kubernetes Secret. */
+  /** Starts the fake API server. It serves `settings` and a key as the contents of starling's Kubernetes Secret. */
   static async start(
     host: LabHost,
     settings: Readonly<Record<string, string>>,
@@ -35,7 +37,8 @@ export class FakeKubernetes implements AsyncDisposable {
     const account = join(host.directory, 'account')
     await mkdir(account, { recursive: true })
     const waiting: (() => void)[] = []
-    const command = [process.execPath, childScript, account, JSON.stringify(settings)]
+    const secret = { clusterKey: fakeKubernetesKey, ...settings }
+    const command = [process.execPath, childScript, account, JSON.stringify(secret)]
     const program = await LineBasedProcess.startInNamespace(host.namespace, command, () =>
       waiting.shift()?.(),
     )

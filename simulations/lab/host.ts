@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { AgentHost, type HostLocation, labEnvironment, starlingExecutable } from './agent-host.ts'
 import { Container } from './container.ts'
+import { earlierVersionsDirectory } from './earlier-versions-directory.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { isRunning, stopProcess, waitForExit } from './programs.ts'
 import { interruptSignal } from './run-with-cleanup.ts'
@@ -31,6 +32,11 @@ export { starlingExecutable as executable }
 
 /** How many lines of an agent's log are kept. */
 const logLinesMax = 20_000
+
+/** An agent without a key runs an open cluster. Earlier versions do so by default, and do not know the flag. */
+const needsWordForOpenCluster = (options: readonly string[], program: string): boolean =>
+  !program.startsWith(earlierVersionsDirectory) &&
+  !options.some((each) => /^--(cluster-key|operator-key|config|kubernetes|admit-anyone)/.test(each))
 
 export class LabHost extends AgentHost {
   readonly port: string
@@ -62,6 +68,7 @@ export class LabHost extends AgentHost {
     const flags = [
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
       ...['--socket', this.socket, '--log-format', 'json', ...options],
+      ...(needsWordForOpenCluster(options, program) ? ['--admit-anyone'] : []),
     ]
     // The commands in `wrapper` run before the agent. Each execs the next, so the spawned process ends up being the
     // agent itself and has its pid.

@@ -91,7 +91,10 @@ export async function createProgram(
   program
     .command('up')
     .description('Set this host up: settings, key, service and container runtimes.')
-    .option('--join <invitation>', 'join the cluster whose host printed this (STARLING_JOIN)')
+    .option(
+      '--join [invitation]',
+      'join the cluster whose host printed this (STARLING_JOIN); the flag alone asks for it, or reads standard input',
+    )
     .option('--join-file <path>', 'read the invitation from a file')
     .option('--open-firewall', 'open what starling needs in ufw or firewalld')
     .option('--timeout <seconds>', 'how long to wait for a tested path (default: 60)')

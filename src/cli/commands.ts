@@ -123,8 +123,13 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
   // Hidden from the help, because they are run by starling's installed package, not by users.
   program
     .command('limit-forwarding', { hidden: true })
-    .addArgument(new Argument('<occasion>').choices(['before-docker', 'after-docker']))
+    .addArgument(
+      new Argument('<occasion>').choices(['before-docker', 'after-docker', 'after-flush']),
+    )
     .action(run(() => import('./limit-forwarding.ts'), 'limitForwarding'))
+  program
+    .command('check-upgrade', { hidden: true })
+    .action(run(() => import('./check-upgrade.ts'), 'checkUpgrade'))
   program.command('migrate', { hidden: true }).action(run(() => import('./migrate.ts'), 'migrate'))
 }
 

@@ -26,13 +26,13 @@ down
   starling down --delete-settings
 agent
   # The same on every host:
-  starling agent --seed 10.0.1.71,10.0.1.72
-  # With a key, so that nobody else can join, and with IPv6:
+  starling agent --seed 10.0.1.71,10.0.1.72 --cluster-key-file /etc/starling/key
+  # With IPv6:
   starling agent --seed h1 --cluster-key-file /etc/starling/key --pool 172.16.0.0/12 --pool fd00:5::/48 --prefix-length 22 --prefix-length 64
   # On one LAN, where hosts find each other:
   starling agent --discover --cluster-key-file /etc/starling/key
   # What would a start change on this host?
-  starling agent --seed 10.0.1.71 --dry-run
+  starling agent --seed 10.0.1.71 --cluster-key-file /etc/starling/key --dry-run
 config
   # The settings that a start with this flag would have:
   starling config --seed 10.0.1.71

@@ -24,10 +24,7 @@ const helpHint: Line = ['starling --help', 'all commands; starling COMMAND --hel
 const stepsWithoutAgent: readonly Line[] = [
   'No agent runs on this host. As root:',
   ['starling up', 'start a cluster, and print the line for the other hosts'],
-  'Or start one by hand on every host, with the same list of hosts:',
-  ['starling agent --seed A,B', 'A, B: names or addresses of two of the hosts'],
-  'Then, in another terminal:',
-  ['starling status --wait', 'wait until this host has its subnet and routes'],
+  ['starling up --join', 'join a cluster, with the invitation from that line'],
   helpHint,
 ]
 

@@ -1,6 +1,6 @@
 /**
  * Implements `starling limit-forwarding`, which keeps a Docker host and its containers closed while no agent is running.
- * The installed package runs it when Docker starts.
+ * The installed package runs it when Docker starts, and when nftables.service has loaded its rules.
  */
 
 import { readdir } from 'node:fs/promises'
@@ -36,7 +36,7 @@ import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
 import { findSystemdService } from './systemd.ts'
 
-type Trigger = 'before-docker' | 'after-docker'
+type Trigger = 'before-docker' | 'after-docker' | 'after-flush'
 
 export async function limitForwarding(
   trigger: Trigger,

@@ -54,7 +54,7 @@ export function loadConfig(input: {
   /** Reads the address pools that the agent used in its last run on this host. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
-  const { schema, args, commandFlags = [], host = { hostname: hostname() } } = input
+  const { schema, args, commandFlags = [] } = input
   const env = normalizeEnvironment(input.env)
   const flags = parseSettingsFromFlags(schema, args, commandFlags)
   const path = flags.settingsFilePath ?? env[configFileEnvVarName]
@@ -63,6 +63,9 @@ export function loadConfig(input: {
   if (path && input.fileText !== undefined)
     sources.push(parseSettingsFromYaml(schema, input.fileText, path))
   else if (path) sources.push(readSettingsFile(schema, path, namedBy))
+  const machine = input.host ?? { hostname: hostname() }
+  const [kubernetes] = resolveRawSetting(schema, 'kubernetes', sources, machine).values
+  const host = { ...machine, isKubernetes: kubernetes?.text.toLowerCase() === 'true' }
   const installation = readKubernetesSettings(schema, sources, host)
   if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
@@ -148,7 +151,7 @@ function readKubernetesSettings(
       .values.map(({ text }) => text)
       .join()
   const path = join(textOf('stateDir'), kubernetesSettingsFileName)
-  if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
+  if (!host.isKubernetes || !existsSync(path)) return undefined
   const source = readSettingsFile(schema, path, 'kubernetes')
   const rawSettings = new Map(source.rawSettings)
   if (textOf('clusterKeyFile') !== '') rawSettings.delete('clusterKey')

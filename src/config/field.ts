@@ -89,8 +89,8 @@ interface SettingSpec extends SettingHelpText {
    * only once all hosts are ready.
    */
   readonly stagedValue?: string
-  /** The value that the setting gets on every node of a new Kubernetes installation. */
-  readonly kubernetesDefault?: string
+  /** Replaces `default` while the setting `kubernetes` is on. */
+  readonly defaultOnKubernetes?: string
   /**
    * Set if the setting says where the agent keeps files or kernel state, such as a directory or a bridge. `starling
    * down` uses the running agent's value to clean up.
@@ -105,12 +105,16 @@ interface SettingSpec extends SettingHelpText {
 
 export interface HostInfoForDefaults {
   readonly hostname: string
+  readonly isKubernetes?: boolean
 }
 
-export const defaultValuesOf = (
-  { default: written = [] }: SettingField,
+export function defaultValuesOf(
+  { default: written = [], defaultOnKubernetes }: SettingField,
   host: HostInfoForDefaults,
-): readonly string[] => (typeof written === 'function' ? written(host) : written)
+): readonly string[] {
+  if (host.isKubernetes && defaultOnKubernetes) return [defaultOnKubernetes]
+  return typeof written === 'function' ? written(host) : written
+}
 
 /** Puts settings under a common heading. */
 export function assignSettingsToGroup<Declared extends Record<string, UngroupedSetting<unknown>>>(

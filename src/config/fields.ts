@@ -102,6 +102,12 @@ const clusterSettings = assignSettingsToGroup('Cluster', {
     tradeOffs: 'Give two while you change it.',
     sharedViaInvitation: 'optional',
   }),
+  admitAnyone: defineBooleanSetting({
+    about:
+      'Lets the agent run without a cluster key and without operatorKey. With either, it has no effect.',
+    tradeOffs: 'Whoever reaches the port can join, and draw any accepted route to itself.',
+    sharedViaInvitation: 'optional',
+  }),
   certificateFile: definePathSetting({
     about: "File with this node's certificate, unless you run `starling admin install`.",
     tradeOffs: 'It may be missing.',
@@ -197,7 +203,10 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   }),
   allowFrom: defineListSetting(withKeyword('any', withKeyword('none', prefixParser)), 256, {
     value: 'prefix',
-    defaultText: 'any; starling up gives a new cluster none',
+    default: ['none'],
+    defaultOnKubernetes: 'any',
+    defaultText: 'none; on Kubernetes, any',
+    valueForNewHost: 'none',
     about:
       'Machines outside the cluster that may reach containers. `none`: nobody. `any`: whoever the firewall admits (docs/guides/outside-access.md).',
     tradeOffs: 'Needs nft. All other machines reach only published ports and LAN addresses.',

@@ -4,7 +4,6 @@
  */
 
 import { crc32 } from 'node:zlib'
-import { closedByDefaultSuffix } from '../core/records/previous-release.ts'
 import { parseKeyChange } from '../wire/cluster-key.ts'
 import { parseJson } from '../wire/files/json.ts'
 import { unquote } from '../wire/files/text.ts'
@@ -67,18 +66,14 @@ export function parseInvitation(schema: SettingsSchema, input: string): RawSetti
   const isLineDamaged = line !== undefined && typeof parseKeyChange(line) === 'string'
   if (payload.slice(-8) !== checksumOf(body) || isLineDamaged)
     return refuse('the invitation is damaged or cut off')
-  const decoded = Buffer.from(body, 'base64url').toString()
-  const json = parseJson(decoded)
+  const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
   if (!hasOnlySharedSettings(data, clusterWideSettingKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
     )
-  const closure = decoded.endsWith(closedByDefaultSuffix) && { allowFrom: ['none'] }
-  return new Map(
-    Object.entries({ ...data, ...closure, ...(line && { [keyLineFieldName]: [line] }) }),
-  )
+  return new Map(Object.entries({ ...data, ...(line && { [keyLineFieldName]: [line] }) }))
 }
 
 const hasOnlySharedSettings = (

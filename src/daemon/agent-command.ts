@@ -3,6 +3,7 @@
 import { listOwnNftTables } from '../adapters/firewall/own-tables.ts'
 import { readStoredPools } from '../adapters/store/store.ts'
 import { formatConfigProblems, loadConfig } from '../config/config.ts'
+import { findMissingAdmission } from '../config/missing-admission.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
@@ -29,9 +30,10 @@ export async function runAgentCommand(
     if (outcome !== undefined) return outcome
     result = load()
   }
-  if (!result.ok) {
-    if (options.json) console.log(JSON.stringify({ problems: result.problems }, null, 2))
-    console.error(formatConfigProblems(result.problems))
+  const problems = result.ok ? [findMissingAdmission(result) ?? []].flat() : result.problems
+  if (!result.ok || problems.length > 0) {
+    if (options.json) console.log(JSON.stringify({ problems }, null, 2))
+    console.error(formatConfigProblems(problems))
     return 2
   }
   const loaded = await loadFeatures(features, result.config)

@@ -18,13 +18,13 @@ import type { Store } from '../ports/store.ts'
 /** Adds the evidence of the kernel and of the settings directory to the stored state. */
 export async function addEnforcement(
   stored: StoredState,
-  { config, settings, schema, settingsFile }: LoadedConfig,
+  { config, settings, settingsFile }: LoadedConfig,
   ownTables: readonly NftTableDefinition[],
 ): Promise<StoredState> {
-  const isStrict = (setting: string | undefined) =>
-    settings.some(({ key, value }) => key === setting && value === schema.fieldOf(key).stagedValue)
+  const isOn = (setting: string | undefined) =>
+    settings.some(({ key, value }) => key === setting && value !== 'off')
   const tables = new Map<string, NftSetElements>()
-  for (const table of ownTables.filter(({ enforces }) => isStrict(enforces))) {
+  for (const table of ownTables.filter(({ enforces }) => isOn(enforces))) {
     const sets = await readTableSets(firewallTableName(config.protocol), table).catch(
       ignoreProgramError,
     )

@@ -24,8 +24,10 @@ declare module '../core/vocabulary/view.ts' {
     readonly services?: ServicesView
     readonly declaredNetworks?: DeclaredNetworksView
     readonly sharedLabels?: SharedLabelsView
-    /** The network policy mode, as given by the setting `isolate`. */
+    /** The setting `isolate`, unless that is off. */
     readonly isolate?: string
+    /** True while this host has nothing to isolate, and so has no rules. */
+    readonly isIsolationIdle?: () => boolean
     /**
      * Returns the containers that the kernel's policy rules hold to their ports, or undefined if the agent has not
      * written such rules. Each write makes a new object, because it may have revoked a permission.
@@ -43,6 +45,19 @@ declare module '../core/vocabulary/view.ts' {
     }) => readonly PortRange[] | 'all'
   }
 }
+
+declare module '../core/vocabulary/event.ts' {
+  interface FeatureEvents {
+    /** Whether any container in Docker, running or not, has one of `accessLabelKeys`. */
+    offers: { readonly type: 'access-labels-seen'; readonly isPresent: boolean }
+  }
+}
+
+/** The labels that isolate a container without a setting. */
+export const accessLabelKeys: readonly string[] = ['starling.allow', networksLabelKey]
+
+/** The list in which a node publishes its Compose services, and the networks of their containers. */
+export const composeListName = 'compose'
 
 export interface EnforcedPolicy {
   readonly containers: readonly { readonly port: BridgePort | undefined }[]
@@ -130,6 +145,10 @@ export type ContainerKind = 'plain' | 'member' | 'internal'
 export interface DeclaredNetworksView {
   /** Docker describes a container only after its start. This is the strictest kind that it may turn out to be. */
   expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind
+  /** True for a container that must get no callers, because a copy on another host has replaced it and its data. */
+  isSuperseded(address: Address): boolean
+  /** Changes whenever `isSuperseded` changes for a service of this host. */
+  readonly supersededHere: string
   /**
    * Returns a name's addresses, or undefined if the networks do not have it. `missing` means that the client must not
    * look for the name elsewhere.

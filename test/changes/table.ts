@@ -103,7 +103,10 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/api/**', ['api/*', 'features/stellar/**/*', 'runtimes/grpcurl', ...output]],
   ['src/cli/**', ['cli/**/*', 'e2e/{explain,manual}']],
   ['src/cli/{up,set,down,changes,migrations}/**', installation],
-  ['src/cli/{*service,*forwarding,runtime,replace-file,settings-file,systemd}.ts', installation],
+  [
+    'src/cli/{*service,*forwarding,*admission,check-upgrade,runtime,replace-file,settings-file,systemd}.ts',
+    installation,
+  ],
   ['src/cli/{down/*,changes/agent-traces.ts}', ['features/*/e2e/removal', 'e2e/forward-policy']],
   ['src/cli/changes/firewall*', ['runtimes/*firewalls']],
   ['src/cli/systemd.ts', ['runtimes/legacy-iptables']],
@@ -148,6 +151,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['{README.md,docs/**}', ['cli/docs', 'e2e/manual']],
   ['docs/reference/requirements.md', ['**/oldest-nft']],
   ['docs/reference/by-hand.md', ['runtimes/plain-namespaces']],
+  ['docs/reference/threat-model.md', ['**/ways-of-installing']],
   ['bench/*', ['bench']],
   [
     '{test/released/**,test/features/*/released/record.ts}',

@@ -59,6 +59,8 @@ before(async () => {
       containers: [],
       isComplete: true,
       nodesNotSharing: ['h9'],
+      constrainedKeys: [],
+      mayTraefikServe: () => true,
     },
     own,
   }
@@ -119,7 +121,7 @@ const lines: Readonly<
 > = {
   up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
   down: ['down', '--dry-run'],
-  'agent --dry-run': ['agent', '--dry-run', ...alone, ...state],
+  'agent --dry-run': ['agent', '--admit-anyone', '--dry-run', ...alone, ...state],
   config: ['config'],
   'key status': ['key'],
   status: ['status'],
@@ -193,7 +195,7 @@ test('watch prints the documented JSON', async () => {
 
 test('a failure prints the documented JSON, and so does a wrong configuration', async () => {
   writeFileSync(join(directory, 'identity'), 'damaged')
-  const dryRun = ['agent', '--dry-run', '--state-dir', directory]
+  const dryRun = ['agent', '--admit-anyone', '--dry-run', '--state-dir', directory]
   for (const words of [['explain', '10.0.0.1/8'], dryRun]) {
     assertDocumented(jsonShapeOfFailure, await json(words))
   }

@@ -26,7 +26,11 @@ describe('the examples in the help of commands', () => {
     const names = [...leafCommands(program)].map(([name]) => name)
     assert.deepEqual(
       [...examples.keys()].sort(),
-      names.filter((name) => !['complete', 'limit-forwarding', 'migrate'].includes(name)).sort(),
+      names
+        .filter(
+          (name) => !['check-upgrade', 'complete', 'limit-forwarding', 'migrate'].includes(name),
+        )
+        .sort(),
     )
   })
 
@@ -152,9 +156,9 @@ describe('starling alone', () => {
         runCliProcess([], { STARLING_SOCKET: socket }),
       ),
     )
-    assert.match(without?.out ?? '', /^ {2}starling agent --seed A,B /m)
+    assert.match(without?.out ?? '', /^ {2}starling up --join /m)
     assert.match(beside?.out ?? '', /^ {2}starling status /m)
-    assert.doesNotMatch(beside?.out ?? '', /starling agent/)
+    assert.doesNotMatch(beside?.out ?? '', /starling up/)
     for (const outcome of [without, beside]) {
       assert.deepEqual([outcome?.code, outcome?.err], [0, ''])
       const lines = outcome?.out.split('\n') ?? []

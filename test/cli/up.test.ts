@@ -89,36 +89,31 @@ describe('an invitation', () => {
     assert.throws(() => allowedAfter('--allow-from', 'none,10.9.0.0/24'), /both none and another/)
   })
 
-  it('carries the default of allowFrom as a plain field, also after a second up', () => {
+  it('carries allowFrom as a plain field, also after a second up', () => {
     const allowFromIn = (made: UpCommandPlan) => {
       const body = buildJoinInvitation(made, ['10.0.1.70'], []).replace(/^.*:|.{8}$/g, '')
       return JSON.parse(Buffer.from(body, 'base64url').toString()).allowFrom
     }
-    assert.equal(allowFromIn(plan({ args: ['--allow-from', 'any'] })), undefined)
+    assert.deepEqual(allowFromIn(plan({ args: ['--allow-from', 'any'] })), ['any'])
     assert.deepEqual(allowFromIn(applied()), ['none'])
     const again = plan()
     assert.equal(again.filesToCreate.size, 0)
     assert.deepEqual(allowFromIn(again), ['none'])
   })
 
-  it('of 0.5.0 says allowFrom none by a line feed after its JSON', () => {
-    const allowFromIn = (json: string) => {
-      const body = Buffer.from(json).toString('base64url')
-      const text = `starling-invitation:${body}${crc32(body).toString(16).padStart(8, '0')}`
-      const parsed = parseInvitation(settingsSchema, text)
-      return typeof parsed === 'string' ? assert.fail(parsed) : parsed.get('allowFrom')
-    }
-    assert.deepEqual(allowFromIn('{"seed":["10.0.1.70"]}\n'), ['none'])
-    assert.equal(allowFromIn('{"seed":["10.0.1.70"]}'), undefined)
+  it('of 0.5.0 may have a line feed after its JSON', () => {
+    const body = Buffer.from('{"seed":["10.0.1.70"]}\n').toString('base64url')
+    const text = `starling-invitation:${body}${crc32(body).toString(16).padStart(8, '0')}`
+    assert.deepEqual(parseInvitation(settingsSchema, text), new Map([['seed', ['10.0.1.70']]]))
   })
 
-  it('of an existing cluster leaves the containers open, and so does a seed or a second up', () => {
+  it('without allowFrom closes the containers, and so does a seed; any is stored', () => {
     const allowFromOf = (request: Partial<UpCommandRequest>) =>
       plan(request).config.firewall?.allowFrom
-    assert.equal(allowFromOf({ invitation }), undefined)
-    assert.equal(allowFromOf({ args: ['--seed', '10.0.1.71', '--cluster-key', key] }), undefined)
-    const [settings = ''] = applied({ args: ['--allow-from', 'any'] }).filesToCreate.values()
-    assert.doesNotMatch(settings, /allowFrom/)
+    assert.deepEqual(allowFromOf({ invitation }), [])
+    assert.deepEqual(allowFromOf({ args: ['--seed', '10.0.1.71', '--cluster-key', key] }), [])
+    const settings = [...applied({ args: ['--allow-from', 'any'] }).filesToCreate.values()].at(-1)
+    assert.match(settings ?? '', /allowFrom:\s+(- |\[)?"?any/)
     assert.equal(allowFromOf({}), undefined)
     assert.equal(allowFromOf({ args: ['--allow-from', 'any'] }), undefined)
   })
@@ -262,14 +257,17 @@ describe('the settings', () => {
       assert.throws(() => plan({ args: ['--prefix-length', lengths] }), /differs in prefixLength/)
   })
 
-  it('get neither key nor pool for a cluster that exists', () => {
-    const plans = [
-      plan({ args: ['--seed', 'h1'] }),
-      plan({ serviceEnv: { STARLING_SEED: 'h1', STARLING_CONFIG: '' } }),
+  it('get neither key nor pool for a cluster that exists, which is open only by a word', () => {
+    const requests = (word: string[], variables = {}): Partial<UpCommandRequest>[] => [
+      { args: ['--seed', 'h1', ...word] },
+      { serviceEnv: { STARLING_SEED: 'h1', STARLING_CONFIG: '', ...variables } },
     ]
+    for (const request of requests([]))
+      assert.throws(() => plan(request), /nothing was changed: .*anybody could join.*admit.anyone/i)
+    const plans = requests(['--admit-anyone'], { STARLING_ADMIT_ANYONE: 'true' }).map(plan)
     writeFileSync(join(directory, 'own'), '')
     assert.throws(plan, /an agent with unknown settings has run/)
-    for (const each of [...plans, plan({ args: ['--pool', '172.16.0.0/12'] })])
+    for (const each of [...plans, plan({ args: ['--pool', '172.16.0.0/12', '--admit-anyone'] })])
       assert.deepEqual([each.config.clusterKey, poolOf(each)], [undefined, '172.16.0.0/12'])
   })
 

@@ -54,6 +54,7 @@ const samples: Readonly<Record<string, string>> = {
   clusterKey: 'ab'.repeat(32),
   clusterKeyFile: '/k',
   operatorKey: `starling-operator:${'a'.repeat(43)}`,
+  admitAnyone: 'true',
   certificateFile: '/c.paper',
   joinToken: 'starling-token:abc',
   joinTokenFile: '/token',

@@ -105,7 +105,7 @@ describe('the Debian package', () => {
   /** Runs an agent in the host's namespace until it leaves, as an operator would by hand. */
   async function withAgent(options: readonly string[], use: () => Promise<void>): Promise<void> {
     const [program, ...words] = debian.wrapCommand(
-      ['starling', 'agent', ...options],
+      ['starling', 'agent', '--admit-anyone', ...options],
       host.namespace,
     )
     const agent = spawn(program, words, { env: rootLoginEnvironment, stdio: 'ignore' })
@@ -144,6 +144,7 @@ describe('the Debian package', () => {
     it("works within the unit's restrictions: subnet, bridge, forwarding, firewall, Docker, groups", async () => {
       await configure({
         STARLING_SEED: seed.address,
+        STARLING_ADMIT_ANYONE: 'true',
         STARLING_MASQUERADE: 'true',
         STARLING_OPEN_FORWARD: 'true',
         STARLING_DOCKER_PLUGIN: '/run/docker/plugins/starling.sock',
@@ -236,6 +237,22 @@ describe('the Debian package', () => {
       for (const port of ['veth7', 'other7']) await ip(`-n ${host.namespace} link delete ${port}`)
     })
 
+    it('keeps the old agent if the new one would refuse to start, and names the line to add', async () => {
+      const former = await machine.unitProperty(unit, 'MainPID')
+      await done(['sed', '-i', '/ADMIT_ANYONE/d', '/etc/default/starling'], machine)
+      const { exitCode, stderr } = await machine.run('dpkg', '--install', deb(version))
+      assert.equal(exitCode, 1)
+      assert.equal(await machine.unitProperty(unit, 'MainPID'), former)
+      const line = /old agent keeps running.* the variable (\S+=true)/.exec(stderr)?.[1]
+      await done(
+        ['sh', '-c', `echo ${line ?? assert.fail(stderr)} >> /etc/default/starling`],
+        machine,
+      )
+      await done(['dpkg', '--configure', 'starling'], machine)
+      assert.notEqual(await machine.unitProperty(unit, 'MainPID'), former)
+      await done(['starling', 'status', '--wait'], machine)
+    })
+
     it('is upgraded, killed and restarted without a change of a route', async () => {
       const monitor = await RouteMonitor.start(host.namespace)
       const former = await machine.unitProperty(unit, 'MainPID')
@@ -273,7 +290,7 @@ describe('the Debian package', () => {
     })
 
     it('is stopped by its removal, and its purge leaves neither state nor a link', async () => {
-      await configure({ STARLING_SEED: seed.address })
+      await configure({ STARLING_SEED: seed.address, STARLING_ADMIT_ANYONE: 'true' })
       await done(['systemctl', 'restart', unit], machine)
       await done(['dpkg', '--purge', 'starling'], machine)
       assert.equal(await machine.unitProperty(unit, 'ActiveState'), 'inactive')

@@ -26,14 +26,14 @@ test('down removes only what belongs to its agent', (t) =>
     const startSecond = async () => {
       await machine.startDaemon(
         'second',
-        `starling agent ${second} --port 7881 --pool 10.64.0.0/12`,
+        `starling agent --admit-anyone ${second} --port 7881 --pool 10.64.0.0/12`,
       )
       await eventually(machine, 'ip -4 address show starling1', /inet/)
     }
     try {
       await machine.installStarling()
       await machine.write('/usr/local/bin/podman', podman, 0o755)
-      await machine.startDaemon('first', 'starling agent')
+      await machine.startDaemon('first', 'starling agent --admit-anyone')
       await startSecond()
       await eventually(machine, 'ip -4 address show starling0', /inet/)
       await machine.sh('starling cni install; starling podman install')

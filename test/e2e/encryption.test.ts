@@ -202,7 +202,9 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('forwards nothing that it decrypts for a prefix that its table does not list, whatever its peer believes', () =>
     withLab('stale-prefix', async (lab) => {
-      const [near, far] = await startHostPair(lab, { options: required })
+      // The default of allowFrom would drop the packet before this table sees it.
+      const options = [...required, '--allow-from', 'any']
+      const [near, far] = await startHostPair(lab, { options })
       // The router stands for the way out. A new prefix is in the same state until the table follows.
       const router = { namespace: far.host.switch }
       await ip(`-n ${router.namespace} addr add 10.77.0.5/32 dev lo`)

@@ -201,7 +201,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
 
 test('packets that firewalld rejects are allowed too, without further advice', () =>
   withLab('firewalld', async (lab) => {
-    const [h1, h2] = await startHosts(lab, 2)
+    const [h1, h2] = await startHosts(lab, 2, ['--allow-from', 'any'])
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.waitForNote('claim-confirmed')
     await waitForConvergence(h1, h2)
@@ -214,7 +214,7 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     assert.match(await explained(), /drops it: nft inet firewalld.*--open-forward/s)
 
     await h1.stopAgent()
-    await h1.startAgent(['--seed', h2.address, '--open-forward'])
+    await h1.startAgent(['--seed', h2.address, '--open-forward', '--allow-from', 'any'])
     const isOpen = async () => (await there.ping(here)).received === 3
     await until('it is opened', isOpen)
     assert.equal((await here.ping(there)).received, 3)

@@ -83,7 +83,14 @@ test('an announced network needs no rules until Docker starts, and then passes t
     const { neighbour } = await addNeighbouringHosts(lab, host)
     const { plant } = addressesBehindHost
     await runShellCommand(host, 'sysctl -qw net.ipv4.ip_forward=0')
-    await startAgentWithoutEtc(host, ['--next-hop', host.address, '--announce', networkBehindHost])
+    await startAgentWithoutEtc(host, [
+      '--next-hop',
+      host.address,
+      '--announce',
+      networkBehindHost,
+      '--allow-from',
+      'any',
+    ])
     await peer.startAgent(['--seed', host.address])
     await waitUntilReady([host, peer])
     await until('the peer reaches the network', () => canPingAddress(peer, plant))
@@ -211,6 +218,6 @@ test('with allowFrom, an uplink that is a bridge still bridges, but routes for n
     const status = (await host.cli('status')).stdout.replace(/\s+/g, ' ')
     assert.ok(status.includes(`did not route for ${neighbour.address} `), status)
     await host.stopAgent()
-    await startAgentWithoutEtc(host, ['--interface', 'br0'])
-    await until('it routes without the setting', () => canPingAddress(neighbour, targets.routed))
+    await startAgentWithoutEtc(host, ['--interface', 'br0', '--allow-from', 'any'])
+    await until('it routes with any', () => canPingAddress(neighbour, targets.routed))
   }))

@@ -192,7 +192,15 @@ function runAgent(
   flags: readonly string[],
   wrapper: readonly string[] = [],
 ): Promise<{ exitCode: number; stderr: string }> {
-  const agent = [process.execPath, executable, 'agent', '--log-format', 'json', ...flags]
+  const agent = [
+    process.execPath,
+    executable,
+    'agent',
+    '--admit-anyone',
+    '--log-format',
+    'json',
+    ...flags,
+  ]
   const words = ['netns', 'exec', host.namespace, ...wrapper, ...agent]
   return new Promise((resolve) => {
     execFile('ip', words, { timeout: 30_000 }, (error, _stdout, stderr) => {

@@ -72,7 +72,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   const h1 = await addHost(1)
   const h2 = await addHost(2)
   t.after(() => Promise.all([h1.stopAll(), h2.stopAll()]))
-  const options = ['--masquerade', '--isolate', 'projects']
+  const options = ['--masquerade', '--isolate', 'projects', '--allow-from', 'any']
   const encrypt = ['--encrypt', 'on']
 
   const { lines } = JSON.parse(
@@ -91,7 +91,6 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
     h1,
     /^bridge-failed: .* lacks the module bridge -> .*modprobe -a bridge;.* linux-image-.*containers have no network$/,
     /^firewall-failed: .*masquerade: .* lacks the module nf_tables -> .*do not reach the outside$/,
-    /^policy-unenforced: .*br_netfilter is not loaded/,
   )
 
   await restoreModules(...first)

@@ -50,7 +50,10 @@ const published = { starling: '192.0.2.1', other: '192.0.2.2' } as const
 
 test('openForward admits the cluster, and opens nothing else', (t) =>
   withLab('admitted', async (lab) => {
-    const [near, far] = await startHostPair(lab, { lan: 1, options: ['--open-forward'] })
+    const [near, far] = await startHostPair(lab, {
+      lan: 1,
+      options: ['--open-forward', '--allow-from', 'any'],
+    })
     const { host } = near
     const sh = (script: string) => runShellCommand(host, script)
     const web = near.container
@@ -160,7 +163,7 @@ test('openForward admits the cluster, and opens nothing else', (t) =>
     await t.test(
       "without openForward nothing is left, and status names Docker's rule",
       async () => {
-        await host.startAgent(dualStackPoolFlags)
+        await host.startAgent([...dualStackPoolFlags, '--allow-from', 'any'])
         await until(
           'the rules are gone',
           async () =>

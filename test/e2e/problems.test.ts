@@ -71,7 +71,10 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
     'mount --bind /proc/sys /proc/sys',
     'mount -o remount,bind,ro /proc/sys',
   ])
-  await host.startAgent([...options, '--masquerade', '--open-forward'], hidden)
+  await host.startAgent(
+    [...options, '--masquerade', '--open-forward', '--allow-from', 'any'],
+    hidden,
+  )
   await host.waitForNote('claim-confirmed')
   const fix = (...words: string[]) =>
     run('nsenter', [`--mount=/proc/${host.agentPid}/ns/mnt`, ...words])

@@ -217,7 +217,7 @@ test('on one LAN there is no tunnel, unless one host says always', () =>
   withLab('one-lan', async (lab) => {
     const [first, second] = (await startOn(lab, [1, 1])) as [LabHost, LabHost]
     await waitUntilReady([first, second])
-    assert.equal((await linkOf(first)).trim(), '')
+    assert.equal((await linkOf(first)).trim(), 'table inet starling-forward')
     const containers = await Promise.all([first, second].map(containerOn))
     const [one, other] = containers.map(({ container }) => container) as [Container, Container]
     await second.stopAgent()

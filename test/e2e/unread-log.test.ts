@@ -24,7 +24,7 @@ test('an agent whose log nobody reads routes, answers and ends like any other', 
     const agent = spawn(
       'ip',
       [
-        ...['netns', 'exec', host.namespace, executable, 'agent', ...words],
+        ...['netns', 'exec', host.namespace, executable, 'agent', '--admit-anyone', ...words],
         ...['--socket', host.socket, '--seed', other.address, '--log-level', 'trace'],
       ],
       { env: { ...process.env, PATH }, stdio: ['ignore', 'ignore', pipe] },

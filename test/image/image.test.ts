@@ -31,7 +31,8 @@ import { until } from '../e2e/lab.ts'
 /** No other test's namespaces may begin with this name, or they would count as leftovers of this one. */
 const name = 'starling-dockerfile'
 const image = 'starling:test'
-const network = ['--network', `${name}-net`]
+/** Only this test's containers are on the network, so their agents need no key. */
+const network = ['--network', `${name}-net`, '--env', 'STARLING_ADMIT_ANYONE=true']
 const rights = ['--cap-drop', 'ALL', '--cap-add', 'NET_ADMIN', '--read-only']
 const room = ['--tmpfs', '/run/starling']
 const forwarding = ['--sysctl', 'net.ipv4.ip_forward=1']
@@ -259,7 +260,8 @@ describe('the image', () => {
     // Replaces the directories of this machine.
     const override = join(directory, 'override.yml')
     const volumes = [`${directory}/run:/run/starling`, `${directory}/plugins:/run/docker/plugins`]
-    await writeFile(override, JSON.stringify({ services: { starling: { volumes } } }))
+    const environment = { STARLING_CLUSTER_KEY: 'c5'.repeat(32) }
+    await writeFile(override, JSON.stringify({ services: { starling: { volumes, environment } } }))
     const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url).pathname
     const cluster = new ComposeCluster({ docker, project: `${name}-host`, image, file })
     const compose = (...words: readonly string[]) => cluster.compose('--file', override, ...words)

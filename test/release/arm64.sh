@@ -16,7 +16,7 @@ for shared in proc sys dev run/starling opt/cni/bin etc/cni/net.d; do
     mount --bind "/$shared" "/image/$shared"
 done
 
-options='--tunnel always --masquerade --log-level warn'
+options='--admit-anyone --tunnel always --masquerade --log-level warn'
 ip netns exec a starling agent $options --name a --socket /run/a/starling.sock &
 ip netns exec b env PATH=/usr/local/bin:/usr/sbin:/usr/bin "$(command -v chroot)" /image \
     starling agent $options --name b --seed 10.0.1.1 --cni-conf-dir /etc/cni/net.d --cni-bin-dir /opt/cni/bin &

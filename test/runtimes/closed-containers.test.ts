@@ -9,7 +9,7 @@ import { adviceFor, eventually } from './machine.ts'
 const pool = '10.48.0.0/12'
 
 const composeFile = `services:
-  db: { image: web, ports: ['8080:80'], stop_signal: KILL }
+  db: { image: web, ports: ['8080:80'], stop_signal: KILL, labels: ['starling.allow=*'] }
 `
 
 test('the containers of a new cluster are as closed as those of plain Compose', (t) =>
@@ -77,5 +77,14 @@ test('the containers of a new cluster are as closed as those of plain Compose', 
       assert.equal(await calls(stranger, db), true, 'the flush has opened the host')
       await machine.sh('systemctl restart docker')
       await assertClosed()
+    })
+
+    await t.test('so does a restart, a reload or a stop of nftables', async () => {
+      await machine.write('/etc/nftables.conf', 'flush ruleset\n')
+      for (const verb of ['restart', 'reload', 'stop']) {
+        await machine.sh(`systemctl ${verb} nftables`)
+        await until('the cluster gets in', () => calls(peer, db))
+        assert.equal(await calls(stranger, db), false, verb)
+      }
     })
   }))

@@ -93,7 +93,8 @@ test('a host with Docker routes for strangers only as it would without starling'
       `starling up ${poolFlags.join(' ')} --allow-from any --dns-resolver none --announce ${networkBehindHost}`,
     )
     const key = await h1.sh('cat /etc/starling/cluster.key')
-    await h2.startAgent(['--seed', h1.host.address, '--cluster-key', key, ...poolFlags])
+    const joining = ['--seed', h1.host.address, '--cluster-key', key]
+    await h2.startAgent([...joining, ...poolFlags, '--allow-from', 'any'])
     await waitUntilReady([h2])
     const far = await addContainerTo(h2)
     const ofH2 = { remote: far.at(4, 9) }
@@ -148,7 +149,7 @@ test('a host with Docker routes for strangers only as it would without starling'
         )
         await until('the neighbour reaches the container', () => canPingAddress(nas, ofH2.remote))
         await assertClosed()
-        await h1.sh('starling set --unset allowFrom')
+        await h1.sh('starling set allowFrom=any')
       },
     )
 

@@ -10,7 +10,7 @@ test('grpcurl lists the services and gets an address', () =>
   withLab('grpcurl', async (lab) => {
     const machine = await IsolatedMachine.bootOn(await lab.addHost())
     await machine.installStarling()
-    await machine.startDaemon('agent', 'starling agent')
+    await machine.startDaemon('agent', 'starling agent --admit-anyone')
     await machine.sh('starling status --wait')
     const printed = await machine.sh(readCodeBlockFromGuide('docs/reference/api.md', 'gRPC API'))
     assert.match(printed, /^starling\.v1\.Operator$/m)

@@ -1,6 +1,7 @@
 /** Provides two test machines, and the set-up steps that are common to the user guides for all container runtimes. */
 
 import assert from 'node:assert/strict'
+import type { Lab } from '../../simulations/lab/lab.ts'
 import { withLab } from '../e2e/lab.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages } from './images.ts'
@@ -15,7 +16,7 @@ export const seedAddressesInGuides = '10.0.1.70,10.0.1.71'
 export const withTwoMachines = (
   name: string,
   builds: Readonly<Record<string, string>>,
-  use: (pair: MachinePair, images: string) => Promise<void>,
+  use: (pair: MachinePair, images: string, lab: Lab) => Promise<void>,
 ): Promise<void> =>
   withLab(name, async (lab) => {
     const images = await saveImages(lab, builds)
@@ -26,7 +27,7 @@ export const withTwoMachines = (
     try {
       // Start with forwarding off, as a real host does. That makes dockerd set the FORWARD policy to DROP.
       await runOnBothMachines(pair, (each) => each.sh('sysctl -w net.ipv4.ip_forward=0'))
-      await use(pair, images)
+      await use(pair, images, lab)
     } finally {
       await runOnBothMachines(pair, (each) => each.powerOff())
     }

@@ -15,12 +15,12 @@ test('two containers reach each other without a runtime', () =>
   withTwoMachines('byhand', {}, async (pair) => {
     const [first, second] = pair
     const text = await readFile(join(projectRoot, page), 'utf8')
-    const [keyFlag, keyFile] = /--cluster-key-file ([^`]+)/.exec(text) ?? []
+    const [, keyFile] = /--cluster-key-file (\S+)/.exec(text) ?? []
     const key = await first.sh(`${readCodeBlockFromGuide(page, 'Make a key')}; cat ${keyFile}`)
     await second.sh(`echo ${key} | install -D -m 644 /dev/stdin ${keyFile}`)
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
-      await machine.startDaemon('agent', `${readCodeBlockFromGuide(page, 'Run')} ${keyFlag}`)
+      await machine.startDaemon('agent', readCodeBlockFromGuide(page, 'Run'))
       const [, gateway = ''] =
         /gateway (\S+),/.exec(await machine.sh(readCodeBlockFromGuide(page, 'Run', 1))) ?? []
       await machine.sh(

@@ -47,6 +47,12 @@ export async function testExamplesInServicesGuide(
     assert.match(await h1.sh('starling explain web.store api.store'), /\nOK /)
   })
 
+  const override = '/root/store/docker-compose.override.yml'
+  for (const host of [h1, h2]) {
+    await host.write(override, 'services: { api: { labels: [starling.allow=edge] } }')
+    await host.sh(`${compose} up -d api; rm ${override}`)
+  }
+  await waitForBothBackends(h1)
   await testExamplesInProxyGuide(t, h2)
 
   await t.test('an update of the service loses no request', async () => {

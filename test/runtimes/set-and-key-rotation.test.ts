@@ -61,6 +61,13 @@ test('a running cluster changes with one command on each host', (t) =>
 
     await onAll((host) => host.sh('starling compose --project-directory store up -d api'))
     await h2.sh('docker run -d --name stranger --network starling nginx sleep inf')
+    // Only the setting isolates a project that starling compose has not started.
+    const [plainOnH1 = '', plainOnH2 = ''] = await Promise.all(
+      [h1, h2].map((host) =>
+        host.sh(`docker run -d --name plain --network starling -l com.docker.compose.project=plain \
+            nginx httpd -f -p 80 -h /www > /dev/null; docker exec plain sh -c 'echo > /www/index.html; hostname -i'`),
+      ),
+    )
     const [first = '', second = '', third = ''] = await onAll(addressOf)
     await eventually(h1, 'starling services api.store', /(\n {2}ready .*){3}$/)
     const withoutLoss = (addresses: readonly string[], act: () => Promise<unknown>) =>
@@ -76,11 +83,11 @@ test('a running cluster changes with one command on each host', (t) =>
       await withoutLoss([second, third], async () => {
         await h2.sh(command)
         assert.match(await h1.sh(command), /waits for h3 \[setting-staged]/)
-        assert.ok(await reaches(h2, 'stranger', first))
+        assert.ok(await reaches(h2, 'stranger', plainOnH1))
         await h3.sh(command)
         await allAreWell()
       })
-      assert.ok(!(await reaches(h2, 'stranger', first)))
+      assert.ok(!(await reaches(h2, 'stranger', plainOnH1)))
       assert.ok(await reaches(h3, 'store-api-1', first))
     })
 
@@ -107,10 +114,10 @@ test('a running cluster changes with one command on each host', (t) =>
         tar -xzf starling-backup.tgz -C / var/lib/starling etc/starling/cluster.key; systemctl start --no-block starling`)
         await shows(h2, /handshake-failed/)
         assert.equal(await h2.sh('cat /etc/starling/starling.yaml.enforced'), 'isolate')
-        assert.ok(!(await reaches(h2, 'stranger', second)))
+        assert.ok(!(await reaches(h2, 'stranger', plainOnH2)))
         assert.match(await h2.sh(await invite()), /wrote the invitation's newer key/)
         await allAreWell()
-        assert.ok(!(await reaches(h2, 'stranger', second)))
+        assert.ok(!(await reaches(h2, 'stranger', plainOnH2)))
         assert.ok(await reaches(h3, 'store-api-1', second))
       },
     )
@@ -185,7 +192,7 @@ test('a running cluster changes with one command on each host', (t) =>
     })
 
     await t.test('down deletes the rotated key, and names a key of the operator', async () => {
-      const printed = await h2.sh(`docker rm -f stranger store-api-1
+      const printed = await h2.sh(`docker rm -f plain stranger store-api-1
         cp /etc/starling/cluster.key /etc/starling/own.key; starling down --delete-settings`)
       assert.match(printed, /did not write: \/etc\/starling\/own\.key$/m)
       assert.equal(await h2.sh('ls /etc/starling'), 'own.key')

@@ -76,7 +76,12 @@ export const startAgentWithCopiedIdentity: FaultInjector = async ({ cluster, fau
   const network = ['--network', `${cluster.project.name}_lan`, '--ip', cloneAddress(fault.id)]
   const rights = ['--cap-drop', 'ALL', '--cap-add', 'NET_ADMIN', '--read-only']
   const mounts = ['--tmpfs', '/run/starling', '--volume', `${copy}:/var/lib/starling`]
-  const settings = ['--env', 'STARLING_SEED=host', '--env', `STARLING_NAME=${host.name}`]
+  const variables = [
+    'STARLING_SEED=host',
+    `STARLING_NAME=${host.name}`,
+    'STARLING_ADMIT_ANYONE=true',
+  ]
+  const settings = variables.flatMap((each) => ['--env', each])
   const sysctl = ['--sysctl', 'net.ipv4.ip_forward=1']
   const options = [...network, ...rights, ...mounts, ...settings, ...sysctl]
   await cluster.docker.run('run', '--detach', '--name', twin, ...options, cluster.project.image)

@@ -18,6 +18,7 @@ import {
   firstErrorLine,
   ignoreMissingProgram,
   ProgramExitError,
+  ProgramTimeoutError,
   runProgram,
   runProgramAllowingNonzeroExit,
 } from './program.ts'
@@ -208,7 +209,9 @@ async function listObjects(table: string): Promise<string | undefined> {
   // If these `list` commands fail, fall back to `list table`. They read every table of the address family, and nft can
   // crash if any table has a set that a newer nft version created.
   const listed = await runProgram(['nft', '-t', '--numeric-priority', commands.join('; ')]).catch(
-    () => undefined,
+    (thrown) => {
+      if (thrown instanceof ProgramTimeoutError) throw thrown
+    },
   )
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))

@@ -21,6 +21,8 @@ export class ProgramError extends Error {
 /** The program ran to completion and reported an error, as opposed to crashing or timing out. */
 export class ProgramExitError extends ProgramError {}
 
+export class ProgramTimeoutError extends ProgramError {}
+
 /** Rejects with a ProgramError if the program cannot start, crashes, times out or prints too much. */
 export async function runProgramAllowingNonzeroExit(
   commandLine: CommandLine,
@@ -58,7 +60,9 @@ function execute(
       takePrespawnedNft(commandLine) ?? spawn(program, args, { env: environmentForChildPrograms })
     const timeout = setTimeout(() => {
       child.kill('SIGKILL')
-      reject(new ProgramError(`the program ${program} did not end within ${timeoutMs / 1_000} s`))
+      reject(
+        new ProgramTimeoutError(`the program ${program} did not end within ${timeoutMs / 1_000} s`),
+      )
     }, timeoutMs).unref()
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {

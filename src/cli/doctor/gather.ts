@@ -32,7 +32,6 @@ import {
   type TcpProbeResult,
 } from '../../adapters/host/probe.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { isAllowFromSet } from '../../config/allow-from.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
@@ -129,9 +128,10 @@ export async function gatherFacts(
       seedAddresses,
     }),
     seeds,
-    unlimited: isAllowFromSet(setup.valuesByKey.get('allowFrom'))
-      ? []
-      : await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
+    unlimited:
+      (setup.valuesByKey.get('allowFrom') || 'any') !== 'any'
+        ? []
+        : await findFamiliesWithOpenForwarding(listOwnNftTables(features)),
     reachability:
       runningAgent && typeof reachability === 'object'
         ? await dismissFalseProbeFailures(reachability, runningAgent, () =>

@@ -5,7 +5,6 @@ import type {
   KernelModules,
   ModuleAvailability,
 } from '../../adapters/doctor/modules.ts'
-import { isAllowFromSet } from '../../config/allow-from.ts'
 import { stringifySetting } from '../../config/config.ts'
 import type { EffectiveSetting } from '../../config/source.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
@@ -83,7 +82,7 @@ function moduleRequirementsOf({
       consequence: consequencesOfMissingModules.opening,
       isOptional: true,
     },
-    isAllowFromSet(valuesByKey.get('allowFrom')) && {
+    (valuesByKey.get('allowFrom') || 'any') !== 'any' && {
       modules: tunnelFilterModules,
       consequence: 'containers get no addresses, because allowFrom cannot be enforced',
     },

@@ -1,11 +1,13 @@
 /** Takes this host out of its cluster, which only its agent can do. */
 
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredState } from '../../adapters/store/store.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { Config } from '../../config/derived.ts'
+import { hasAdmission } from '../../config/missing-admission.ts'
 import { isStarlingBridgeName } from '../../core/text/device-names.ts'
 import { pollUntil } from '../../ports/clock.ts'
 import { systemClock } from '../../ports/system-clock.ts'
@@ -28,7 +30,9 @@ export async function withAgentRunning(
     // Stop the service first. It may be about to restart, and would then clash with the temporary agent.
     await service?.stop()
     const words = [process.argv[1] ?? '', 'agent', ...args]
-    const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
+    // With a key that nobody has, the agent cannot tell the cluster, but it still cleans up the host.
+    const key = !hasAdmission(config) && { STARLING_CLUSTER_KEY: randomBytes(32).toString('hex') }
+    const agent = spawn(process.execPath, words, { env: { ...env, ...key }, stdio: 'ignore' })
     const ended = once(agent, 'exit')
     cleanup.defer(async () => {
       agent.kill()

@@ -1,13 +1,13 @@
 /** Computes the new settings file for `starling set`, and rejects changes that would keep the agent from starting. */
 
 import { readFile } from 'node:fs/promises'
-import { isAllowFromAny } from '../../config/allow-from.ts'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
 import { decodeSettingsFile, parseSettingsFromYaml } from '../../config/file.ts'
 import { didYouMean, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { type LoadedConfig, splitRawValues } from '../../config/source.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
+import { assertAdmission } from '../assert-admission.ts'
 import { CommandError } from '../session.ts'
 import type { SettingsFile } from '../settings-file.ts'
 
@@ -35,8 +35,10 @@ export function parseSettingEdits(
     const values = splitRawValues(rest.join('='), schema.fieldOf(key).list, key)
     if (values.every(({ text }) => text === ''))
       throw new CommandError('usage', `${key} has no value: write ${key}=VALUE, or --unset ${key}`)
-    const texts = values.map(({ text }) => text)
-    add(key, isAllowFromAny(key, texts) ? undefined : texts)
+    add(
+      key,
+      values.map(({ text }) => text),
+    )
   }
   // Allow unsetting an unknown name: it may be a typo in the file that keeps the agent from starting.
   for (const name of unset) add(findSettingKey(schema, name) ?? name, undefined)
@@ -78,7 +80,9 @@ export async function planSettingEdits(
   if (!requested.has('staged') && isChanged(['staged', staged])) edits.set('staged', staged)
   file.assertNotOverridden([...requested.keys(), ...edits.keys()])
   const edited = edits.size > 0 ? editSettings(schema, text, edits) : undefined
-  return { ...file.load(edited), currentContents, newContents: edited }
+  const loaded = file.load(edited)
+  assertAdmission(loaded)
+  return { ...loaded, currentContents, newContents: edited }
 }
 
 /**

@@ -4,7 +4,6 @@ import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { readStoredLockOuts, readStoredPools } from '../../adapters/store/store.ts'
-import { isAllowFromAny } from '../../config/allow-from.ts'
 import { type ConfigResult, isExplicitlySet, loadConfig } from '../../config/config.ts'
 import { hasUndersizedSubnets } from '../../config/derived.ts'
 import { type Environment, parseSettingsFromEnvironment } from '../../config/environment.ts'
@@ -37,6 +36,7 @@ import {
   type KeyHistory,
   lineOf,
 } from '../../wire/key-history.ts'
+import { assertAdmission } from '../assert-admission.ts'
 import { explainRefusal } from '../key/refusal.ts'
 import { defaultSettingsPath, type ServicePlan } from '../service.ts'
 import { CommandError } from '../session.ts'
@@ -134,6 +134,7 @@ export function planSettings(request: UpCommandRequest): UpCommandPlan {
       [...mandatoryValues.keys()],
       hasFile ? path : serviceEnvironmentFile,
     )
+    assertAdmission(plan)
     return plan
   }
   const envWithoutFile = { ...serviceEnv, [configFileEnvVarName]: '' }
@@ -189,7 +190,7 @@ function planNewSettings(
   { schema, serviceEnv, usedPrefixes, invitation }: UpCommandRequest,
 ): UpCommandPlan {
   const requestedConfig = loadOrThrow(schema, values, serviceEnv)
-  const { seeds, stateDir, clusterKey } = requestedConfig.config
+  const { seeds, stateDir, clusterKey, admitAnyone } = requestedConfig.config
   if (
     (values.has('joinToken') || values.has('joinTokenFile')) &&
     requestedConfig.config.operatorKeys.length === 0
@@ -219,7 +220,7 @@ function planNewSettings(
     : undefined
   if (leftoverKeyConfig) assertSettingsMatch(leftoverKeyConfig, values, ['clusterKey'], keyPath)
   if (!hasRun && seeds.length === 0) {
-    if (!clusterKey)
+    if (!clusterKey && !admitAnyone)
       values.set('clusterKey', [
         leftoverKeyConfig?.config.clusterKey ?? randomBytes(32).toString('hex'),
       ])
@@ -231,10 +232,6 @@ function planNewSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  const isNewCluster = !invitation && !hasRun && seeds.length === 0
-  if (isNewCluster && !isExplicitlySet(requestedConfig, 'allowFrom'))
-    values.set('allowFrom', ['none'])
-  if (isAllowFromAny('allowFrom', values.get('allowFrom'))) values.delete('allowFrom')
   // The default subnet size depends on the pool's size. Save it, so that widening the pool later does not change it.
   // But a tiny subnet size suggests a mistyped pool, and saving it would make the mistake permanent.
   const isSmall = requestedConfig.config.pools.some(hasUndersizedSubnets)
@@ -244,6 +241,7 @@ function planNewSettings(
       unmaskedSettingValues(loadOrThrow(schema, values, serviceEnv), 'prefixLength'),
     )
   const loaded = loadOrThrow(schema, values, serviceEnv)
+  assertAdmission(loaded)
   const filesToCreate = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])

@@ -1,6 +1,5 @@
 /** Finds the conflicts between the settings that `starling up` is given and those that a host or an invitation has. */
 
-import { isAllowFromAny } from '../../config/allow-from.ts'
 import { stringifySetting } from '../../config/config.ts'
 import { pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { toDisplayValue } from '../../config/effective.ts'
@@ -30,8 +29,6 @@ export function assertSettingsMatch(
 ): void {
   const differing = keys.filter((key) => {
     const requestedValue = requestedValues.get(key)
-    if (isAllowFromAny(key, requestedValue))
-      return existing.config.firewall?.allowFrom !== undefined
     return (
       requestedValue &&
       normalizeSettingValues(existing, key, requestedValue).join() !==

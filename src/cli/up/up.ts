@@ -1,6 +1,5 @@
 /** Implements `starling up`, which takes a host from a new installation to working containers. */
 
-import { readFile } from 'node:fs/promises'
 import {
   doStrangersReachContainers,
   findFamiliesWithOpenForwarding,
@@ -9,14 +8,11 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { warningsOfSwitches } from '../../config/config.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
-import { invitationEnvVarName } from '../../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { toPrintable } from '../../core/text/printable.ts'
-import { errorCodeOf } from '../../ports/errors.ts'
-import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { Host } from '../changes/area.ts'
 import { openFirewallFlag } from '../changes/firewall.ts'
@@ -39,6 +35,7 @@ import {
 import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from './host-networks.ts'
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
+import { readInvitation } from './read-invitation.ts'
 import {
   fetchNodes,
   hasClusterWideEncryptionMismatch,
@@ -104,28 +101,10 @@ interface Options {
 
 async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
   const schema = settingsSchemaOf(features)
-  const joinOption = extractOption(args, '--join')
-  const joinFileOption = extractOption(joinOption.rest, '--join-file')
-  const { value: seconds, rest } = extractOption(joinFileOption.rest, '--timeout')
+  const { value: seconds, rest: others } = extractOption(args, '--timeout')
   if (seconds !== undefined && !/^[0-9]{1,4}$/.test(seconds))
     throw new CommandError('usage', '--timeout needs a whole number of seconds')
-  if (joinOption.value !== undefined && joinFileOption.value !== undefined)
-    throw new CommandError('usage', 'give --join or --join-file, not both')
-  // Reject an invitation given without `--join`, because ignoring it would start a second cluster. Do not echo it: it
-  // contains the key.
-  if (rest.some((arg) => /starling-invitation:|^eyJ/.test(arg)))
-    throw new CommandError('usage', 'give the invitation once, after --join')
-  const read = (path: string) =>
-    readFile(path).then(decodeText, (thrown) => {
-      throw new CommandError(
-        'usage',
-        `cannot read --join-file (${errorCodeOf(thrown)}): name a file with the invitation`,
-      )
-    })
-  const text =
-    joinFileOption.value === undefined
-      ? (joinOption.value ?? process.env[invitationEnvVarName])
-      : await read(joinFileOption.value)
+  const { text, rest } = await readInvitation(others)
   const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
   const timeoutMs = seconds === undefined ? undefined : Number(seconds) * 1_000

@@ -40,7 +40,11 @@ export interface Workload {
   readonly sharedLabels?: readonly Label[]
   /** The keys of the selected labels that may come from the image. */
   readonly unsharedLabelKeys?: readonly string[]
-  /** The exposed ports, such as `80/tcp`. Like the next two fields, it is set only beside `sharedLabels`. */
+  /** The keys of the labels that `shareLabels` does not select, apart from those that the operator has set. */
+  readonly otherLabelKeys?: readonly string[]
+  /** The keys of the operator's labels that `shareLabels` does not select. */
+  readonly ownLabelKeys?: readonly string[]
+  /** The exposed ports, such as `80/tcp`. Like the two fields before and after it, it is set only beside `sharedLabels`. */
   readonly ports?: readonly string[]
   /** `starting`, `healthy` or `unhealthy`. Unset without a health check. */
   readonly health?: string

@@ -17,6 +17,3 @@ export function isUnsupportedVersion(software: string): boolean {
  * tiers beside a peer without the second.
  */
 export const listsExpectedWhenEmpty: readonly string[] = ['services', 'compose']
-
-/** 0.5.0 leaves the default `allowFrom: none` out of an invitation, and appends this to the JSON instead. */
-export const closedByDefaultSuffix = '\n'

@@ -53,7 +53,7 @@ export function pollPodmanStates({
    * True while project isolation still needs the labels of existing containers to be read from podman. No labels were
    * saved for containers that started while isolation was off.
    */
-  let lacksLabels = agentControl.view().isolate === 'projects'
+  let lacksLabels = ['declared', 'projects'].includes(agentControl.view().isolate ?? '')
   const backfillLabels = async (): Promise<void> => {
     const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
     const read = await readPodmanRows(

@@ -34,7 +34,7 @@ export function warnAboutPodmanLabels({
     const unlisted = leases.flatMap(({ workload: { podman, name = '' } = {} }) =>
       podman === 'unlisted' ? name : [],
     )
-    const matters = unlisted.length > 0 && (isolate !== undefined || (await isDatabaseExpected()))
+    const matters = unlisted.length > 0 && (isolate === 'projects' || (await isDatabaseExpected()))
     reportUnlisted(matters ? unlisted : [])
     const members = await findMembersWithOwnLabels(
       leases.filter(({ workload }) => workload?.podman === 'listed'),

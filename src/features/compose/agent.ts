@@ -151,8 +151,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       directoryOnHost ??= tracker.engine && (await pathOnHost(config.stateDir, tracker.engine))
       return directoryOnHost
     },
-    unfinishedOf: (project) =>
-      store.projects.find(({ name }) => name === project)?.unfinished ?? [],
+    storedProject: (project) => store.projects.find(({ name }) => name === project),
     formerMacsOf: (project) => store.formerMacs.filter((each) => each.project === project),
     async assign(request) {
       const { project, mounts, remove, reservation } = request

@@ -4,6 +4,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
+import type { AssignedProject } from './core/local-services.ts'
 import { isReserved } from './core/plan/placement.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { AssignComposeRequest, FormerMacInfo } from './proto/starling.ts'
@@ -22,7 +23,7 @@ declare module '../../ports/offers.ts' {
       settle(): Promise<void>
       /** Undefined until Docker has answered. */
       directoryOnHost(): Promise<string | undefined>
-      unfinishedOf(project: string): readonly string[]
+      storedProject(name: string): AssignedProject | undefined
       formerMacsOf(project: string): readonly FormerMacInfo[]
       assign(request: AssignComposeRequest): Promise<void>
     }
@@ -45,6 +46,7 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
       const directory = (await host.directoryOnHost()) ?? ''
       await host.settle()
       const requested = new Set(services)
+      const stored = host.storedProject(project)
       return {
         placements: compose
           .placementsIn(project, services)
@@ -54,7 +56,9 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
         internalNetworks: networks.filter((network) =>
           compose.isInternal({ network, project, isInDocker: existingNetworks.includes(network) }),
         ),
-        unfinished: host.unfinishedOf(project),
+        unfinished: stored?.unfinished ?? [],
+        knownServices: stored?.file?.services.map(({ name }) => name) ?? [],
+        files: compose.fileDigestsOf(project).filter(({ node }) => node !== self),
         formerMacs: host.formerMacsOf(project),
         foreignNames: compose.foreignNamesFor(project),
         labelReadersElsewhere: compose.labelReadersElsewhere,

@@ -27,8 +27,8 @@ export const composeMessages = {
     examples: [{ projects: ['shop'] }],
     describe: ({ projects }) =>
       errorMessage(
-        `the networks of ${formatShortList(projects)} protect nothing, because this host does not isolate`,
-        'run starling set isolate=projects on all hosts',
+        `the networks of ${formatShortList(projects)} protect nothing, because isolate is off`,
+        'run starling set --unset isolate',
       ),
     check: '`starling config`',
   }),
@@ -36,15 +36,16 @@ export const composeMessages = {
     project: string
     service: string
     nodes: readonly string[]
+    serving: readonly string[]
   }>({
     meaning:
-      'Several hosts have a Compose service that writes to a volume or a folder. Each has its own data, and callers reach any of them. This is a note, and does not make `status` fail.',
-    examples: [{ project: 'shop', service: 'db', nodes: ['h1', 'h2'] }],
-    describe: ({ project, service, nodes }) => ({
-      level: 'info',
-      message: `${service} of the project ${project} has separate volumes on ${formatShortList(nodes)}`,
-      fix: `where it does not belong, run starling compose -p ${project} down ${service}; if that was meant, give it deploy.mode: global`,
-    }),
+      'Several hosts have a Compose service that writes to a volume or a folder, although nobody has asked for that. Usually it was started elsewhere while its host was dead. Its name leads only to the copy that replaced the others, or else to a running one.',
+    examples: [{ project: 'shop', service: 'db', nodes: ['h1'], serving: ['h2'] }],
+    describe: ({ project, service, nodes, serving }) =>
+      errorMessage(
+        `${service} of the project ${project} has separate data on ${formatShortList(nodes)}, and its name leads only to ${formatShortList(serving)}`,
+        `where it does not belong, save its data, and run starling compose -p ${project} down ${service}; to use both, give it deploy.mode: global`,
+      ),
     check: '`starling compose ps` on each of the hosts',
   }),
   'compose-files-differ': defineProblem<{
@@ -80,6 +81,11 @@ export const composeMessages = {
   'compose-refused': {
     meaning: 'The file would not behave here as it does on one host, or this host cannot run it.',
     fix: 'The message says why.',
+  },
+  'compose-incomplete': {
+    meaning:
+      "An `up` without names has started this host's services, but the file has others that no host has. It does not take those, because their data may be on its way to another host.",
+    fix: 'Name them in an `up` on the host of your choice.',
   },
   'dependency-not-ready': {
     meaning: 'A service in `depends_on` has failed, or has not been started.',

@@ -81,7 +81,7 @@ export class ProjectStore {
     return this.projects.some((project, at) => project !== before[at])
   }
 
-  assign({ project: name, add, remove, file, containers }: AssignComposeRequest): void {
+  assign({ project: name, add, remove, file, containers, standings }: AssignComposeRequest): void {
     for (const { keep, ...container } of containers) {
       const others = this.containers.filter(
         ({ mac, oneOff }) => mac !== container.mac || oneOff !== container.oneOff,
@@ -103,8 +103,12 @@ export class ProjectStore {
     const unfinished = (file?.wanted ?? before?.unfinished ?? []).filter(
       (each) => !services.includes(each) && !remove.includes(each),
     )
-    this.projects =
-      services.length > 0 ? [...others, { ...facts, name, services, unfinished }] : others
+    const stored = before?.standings?.filter(({ service }) => kept.includes(service)) ?? []
+    const added = standings.filter(
+      ({ service }) => add.includes(service) && !kept.includes(service),
+    )
+    const project = { ...facts, name, services, unfinished, standings: [...stored, ...added] }
+    this.projects = services.length > 0 ? [...others, project] : others
   }
 }
 
@@ -119,6 +123,7 @@ function joinFiles(
     members: [...file.members, ...(earlier?.members.filter((name) => others.includes(name)) ?? [])],
     needsIsolation: file.needsIsolation,
     file: {
+      digest: file.digest,
       services: [
         ...file.services,
         ...(earlier?.file?.services.filter(({ name }) => others.includes(name)) ?? []),

@@ -3,6 +3,7 @@
 import { basename } from 'node:path'
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { AccessLabelTracker } from './access-label-tracker.ts'
 import { createDockerClient } from './docker-client.ts'
 import { DockerEventWatcher } from './docker-event-watcher.ts'
 import { hasDocker, readDockerdInstanceId } from './dockerd.ts'
@@ -22,6 +23,9 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
   const findUnresponsive: UnresponsiveAddressFinder = async (queries) =>
     (await context.kernel.probeNeighbours(queries)).silent
+  const reportLabels = (isPresent: boolean) =>
+    context.deliver({ type: 'access-labels-seen', isPresent })
+  const needsLabels = context.agentControl.view().isolate !== undefined
   const watch =
     dockerSocket === undefined
       ? undefined
@@ -29,12 +33,17 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           ...context,
           stateDir,
           findUnresponsive,
-          observers: context.offers.dockerObservers,
+          observers: [
+            ...(context.offers.dockerObservers ?? []),
+            ...(needsLabels ? [new AccessLabelTracker(reportLabels)] : []),
+          ],
           engine: createDockerClient(`unix://${dockerSocket}`),
           identifyDockerd: readDockerdInstanceId,
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
+  // After a boot, dockerd starts its containers before it answers.
+  if (watch?.hasStoredAccessLabel) reportLabels(true)
   context.offers.mayLoadBridgeNetfilter = async () =>
     (await hasDocker(dockerSocket)) && (watch?.mayLoadBridgeNetfilter() ?? true)
   // If the plugin socket cannot be opened, the listener reports the failure and retries. The agent keeps running.

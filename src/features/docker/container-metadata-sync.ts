@@ -6,7 +6,7 @@ import { createWorkload, type Label, type Workload } from '../../core/addresses/
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { isReadinessTracked } from '../offers.ts'
+import { accessLabelKeys, isReadinessTracked } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { ContainerLabelStore } from './container-label-store.ts'
 import {
@@ -62,18 +62,25 @@ export class ContainerMetadataSync {
    */
   readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
   /**
-   * Warns about starling labels on a container that shares another container's network namespace. Needed only with
-   * `isolate: projects`.
+   * Warns about starling labels on a container that shares another container's network namespace. Not needed with
+   * `isolate: off`.
    */
   readonly #sharedNamespaceWarnings: SharedNamespaceWarnings | undefined
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
     this.#labelOrigins = new ContainerLabelStore(containerLabelsFilePath(deps.stateDir))
-    const isolates = deps.agentControl.view().isolate === 'projects'
+    const isolates = deps.agentControl.view().isolate !== undefined
     this.#sharedNamespaceWarnings = isolates
       ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
       : undefined
+  }
+
+  get hasStoredAccessLabel(): boolean {
+    return this.#labelOrigins.ids.some((id) => {
+      const { labels = [], imageLabels = [] } = this.#labelOrigins.labelsOf(id) ?? {}
+      return [...labels, ...imageLabels].some(([key]) => accessLabelKeys.includes(key))
+    })
   }
 
   async syncAllContainers(): Promise<void> {
@@ -258,7 +265,9 @@ export class ContainerMetadataSync {
    */
   async #separateLabelsByOrigin(container: InspectedContainer): Promise<WorkloadLabels> {
     const { sharedLabels } = this.#deps.agentControl.view()
-    const selected = [...container.labels].filter((label) => sharedLabels?.selects(label))
+    const { selected = [], others = [] } = Object.groupBy(container.labels, (label) =>
+      sharedLabels?.selects(label) ? 'selected' : 'others',
+    )
     if (!hasWorkloadLabels(container.labels) && selected.length === 0) {
       this.#labelOrigins.delete(container.id)
       return {}
@@ -267,7 +276,11 @@ export class ContainerMetadataSync {
     const known = image
       ? workloadLabelsOf(container, image)
       : (this.#labelOrigins.labelsOf(container.id) ?? this.#storedWorkloadOf(container))
-    const all = withSharedLabels(known ?? workloadLabelsOf(container, undefined), selected, image)
+    const all = withSharedLabels(
+      known ?? workloadLabelsOf(container, undefined),
+      { selected, others },
+      image,
+    )
     if (known) this.#labelOrigins.set(container.id, all)
     return all
   }

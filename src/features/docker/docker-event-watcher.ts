@@ -131,6 +131,10 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     return this.#index.revision
   }
 
+  get hasStoredAccessLabel(): boolean {
+    return this.#metadata.hasStoredAccessLabel
+  }
+
   containerAt(address: string): DockerContainerView | undefined {
     return this.#index.at(address)
   }

@@ -23,7 +23,14 @@ import type { DockerLabels, InspectedContainer } from './docker-client.ts'
 /** The facts about a container that are derived from its Docker labels. */
 export type WorkloadLabels = Pick<
   Workload,
-  'project' | 'service' | 'labels' | 'imageLabels' | 'sharedLabels' | 'unsharedLabelKeys'
+  | 'project'
+  | 'service'
+  | 'labels'
+  | 'imageLabels'
+  | 'sharedLabels'
+  | 'unsharedLabelKeys'
+  | 'otherLabelKeys'
+  | 'ownLabelKeys'
 >
 
 export const composeLabelKey = (key: string): string => `com.docker.compose.${key}`
@@ -68,14 +75,21 @@ export function workloadLabelsOf(
  */
 export function withSharedLabels(
   known: WorkloadLabels,
-  selected: readonly Label[],
+  { selected, others }: Record<'selected' | 'others', readonly Label[]>,
   image: DockerLabels | undefined,
 ): WorkloadLabels {
   const earlier = new Map(known.sharedLabels)
   const isOwn = ([key, value]: Label): boolean =>
     image ? image.get(key) !== value : earlier.get(key) === value
+  const { own = [], other = [] } = Object.groupBy(
+    selected.length > 0 ? others : [],
+    ([key, value]) =>
+      image?.get(key) === value || /^(com\.docker\.compose|starling)\./.test(key) ? 'other' : 'own',
+  )
   return createWorkload({
     ...known,
+    ownLabelKeys: own.map(([key]) => key),
+    otherLabelKeys: other.map(([key]) => key),
     sharedLabels: selected.filter(isOwn),
     unsharedLabelKeys: selected.filter((label) => !isOwn(label)).map(([key]) => key),
   })
@@ -109,7 +123,16 @@ export function notReadyReasonOf(
 /** Builds the agent's description of a Docker container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
   { id, name }: Pick<InspectedContainer, 'id' | 'name'>,
-  { project, service, labels, imageLabels, sharedLabels, unsharedLabelKeys }: WorkloadLabels,
+  {
+    project,
+    service,
+    labels,
+    imageLabels,
+    sharedLabels,
+    unsharedLabelKeys,
+    ownLabelKeys,
+    otherLabelKeys,
+  }: WorkloadLabels,
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
   const chosen = userDefinedAliases(aliases, { id, name, project: project ?? '' })
@@ -123,6 +146,8 @@ export function dockerWorkload(
     imageLabels,
     sharedLabels,
     unsharedLabelKeys,
+    ownLabelKeys,
+    otherLabelKeys,
     sideAddresses,
   })
   const declaration = declarationOf(workload)

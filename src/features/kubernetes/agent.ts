@@ -6,7 +6,6 @@
 import { readFile } from 'node:fs/promises'
 import { isFullyReady } from '../../core/addresses/readiness.ts'
 import type { Family } from '../../core/ip/address.ts'
-import { formatShortList } from '../../core/text/format-list.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -14,7 +13,6 @@ import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesClient } from './kubernetes-client.ts'
 import { KubernetesNodeTracker } from './kubernetes-node-tracker.ts'
 import { KubernetesRetryBackoff } from './kubernetes-retry-backoff.ts'
-import { Reflector } from './reflector.ts'
 
 /** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
@@ -39,7 +37,6 @@ export async function start(context: DaemonContext): Promise<RunningFeature> {
   const tasks = [
     () => nodes.listAndWatch(),
     markNetworkReadyTask(nodes, context),
-    ...warnOfUnenforcedPolicies(server, context),
     ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, reportProblem)),
   ].map((task) => runRepeatedly(clock, task))
   return {
@@ -75,37 +72,6 @@ function markNetworkReadyTask(
     retries.attempt(() =>
       nodes.markNetworkReady(config.name, () => isFullyReady(agentControl.view())),
     )
-}
-
-/**
- * Warns about NetworkPolicies that nothing enforces, since Kubernetes accepts them silently. Skipped if the operator
- * has explicitly turned enforcement on or off with the setting `isolate`.
- */
-function warnOfUnenforcedPolicies(
-  server: KubernetesClient,
-  { settings, clock, reportProblem }: DaemonContext,
-): Task[] {
-  if (!settings.some(({ key, from }) => key === 'isolate' && from === 'default')) return []
-  const report = createProblemReporter(reportProblem, {
-    code: 'policies-ignored',
-    subject: 'NetworkPolicies',
-  })
-  const path = '/apis/networking.k8s.io/v1/networkpolicies'
-  const policies: Reflector<object, true> = new Reflector(
-    server,
-    { plural: 'NetworkPolicies', path, extractFields: () => true },
-    {
-      clock,
-      rng: Math.random,
-      // Ignore failures, because routing works without the permission to list NetworkPolicies.
-      reportProblem: () => undefined,
-      onChange: () => {
-        const names = [...policies.objects.keys()].sort()
-        report(names.length > 0 ? formatShortList(names) : undefined)
-      },
-    },
-  )
-  return [() => policies.listAndWatch()]
 }
 
 function checkBridgeNetfilter(family: Family, reportProblem: DaemonContext['reportProblem']): Task {

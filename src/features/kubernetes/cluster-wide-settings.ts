@@ -32,24 +32,11 @@ import {
 } from './pod-network.ts'
 import { listWithoutWatching } from './reflector.ts'
 
-/** The Kubernetes-specific default settings. They are applied to a new installation, but not to an existing one. */
-const defaultsForNewInstall = ({ keysWhere, fieldOf }: SettingsSchema): SharedSettings =>
-  Object.fromEntries(
-    keysWhere(({ kubernetesDefault }) => kubernetesDefault).map((key) => [
-      key,
-      fieldOf(key).kubernetesDefault,
-    ]),
-  )
 /**
  * The only settings that are shared through the Secret. The list is fixed, so that a node cannot use the Secret to
  * change any other setting on its peers.
  */
-const sharedKeys = (schema: SettingsSchema): string[] => [
-  'clusterKey',
-  'pool',
-  'prefixLength',
-  ...Object.keys(defaultsForNewInstall(schema)),
-]
+const sharedKeys = ['clusterKey', 'pool', 'prefixLength']
 /** Setting values by key. Lists are comma-separated. */
 type SharedSettings = Readonly<Partial<Record<string, string>>>
 
@@ -107,7 +94,7 @@ async function updateLocalCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal
       const first = await readSecret(
         previousSettings ? new KubernetesClient(AbortSignal.timeout(fetchTimeoutMs)) : server,
       )
-      shared = await readOrInitializeSecret(server, schema, first, () =>
+      shared = await readOrInitializeSecret(server, first, () =>
         proposeSettings(server, loaded, previousSettings),
       )
     } catch (thrown) {
@@ -123,8 +110,6 @@ async function updateLocalCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal
       if (!previousSettings) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
     }
   }
-  if (shared && !shared.clusterKey && !loaded.config.clusterKey)
-    log.warn('this installation has no cluster key: docs/guides/kubernetes.md shows how to add one')
   if (!shared?.pool || formatLocalCopy(schema, shared) === copy) return
   const text = formatLocalCopy(schema, shared)
   await mkdir(place.directory, { recursive: true, mode: 0o700 })
@@ -144,20 +129,19 @@ const readSecret = async (server: KubernetesClient): Promise<Secret> =>
  */
 async function readOrInitializeSecret(
   server: KubernetesClient,
-  schema: SettingsSchema,
   secret: Secret,
   proposal: () => Promise<SharedSettings>,
 ): Promise<SharedSettings> {
-  if (secret.data) return decodeSecret(schema, secret)
+  if (secret.data) return decodeSecret(secret)
   const stringData = await proposal()
   const metadata = { resourceVersion: secret.metadata?.resourceVersion }
   try {
-    if (!stringData.pool) return decodeSecret(schema, await readSecret(server))
+    if (!stringData.pool) return decodeSecret(await readSecret(server))
     await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
     return stringData
   } catch (thrown) {
     if (!(thrown instanceof KubernetesStatusError && thrown.status === 409)) throw thrown
-    return readOrInitializeSecret(server, schema, await readSecret(server), proposal)
+    return readOrInitializeSecret(server, await readSecret(server), proposal)
   }
 }
 
@@ -186,11 +170,8 @@ async function proposeSettings(
     )
   }
   // Do not generate a cluster key if seeds (hosts to join through) are configured: the node joins an existing cluster.
-  if (seeds.length > 0) return { ...poolSettings(pools), ...defaultsForNewInstall(loaded.schema) }
-  const chosen = {
-    ...(previousSettings ?? (await choosePools(server, loaded, nodes))),
-    ...defaultsForNewInstall(loaded.schema),
-  }
+  if (seeds.length > 0) return poolSettings(pools)
+  const chosen = previousSettings ?? (await choosePools(server, loaded, nodes))
   return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
 }
 
@@ -252,18 +233,11 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
   prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
 })
 
-const collectSharedSettings = (
-  schema: SettingsSchema,
-  read: (key: string) => string | undefined,
-): SharedSettings =>
-  Object.fromEntries(
-    sharedKeys(schema)
-      .map((key) => [key, read(key)])
-      .filter(([, value]) => value),
-  )
+const collectSharedSettings = (read: (key: string) => string | undefined): SharedSettings =>
+  Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
 
-const decodeSecret = (schema: SettingsSchema, { data }: Secret): SharedSettings =>
-  collectSharedSettings(schema, (key) =>
+const decodeSecret = ({ data }: Secret): SharedSettings =>
+  collectSharedSettings((key) =>
     Buffer.from(data?.[key] ?? '', 'base64')
       .toString()
       .trim(),
@@ -271,7 +245,7 @@ const decodeSecret = (schema: SettingsSchema, { data }: Secret): SharedSettings 
 
 function readLocalCopy(schema: SettingsSchema, path: string): SharedSettings {
   const { rawSettings } = readSettingsFile(schema, path, 'kubernetes')
-  return collectSharedSettings(schema, (key) =>
+  return collectSharedSettings((key) =>
     rawSettings
       .get(key)
       ?.values.map(({ text }) => text)
@@ -281,7 +255,7 @@ function readLocalCopy(schema: SettingsSchema, path: string): SharedSettings {
 
 function formatLocalCopy(schema: SettingsSchema, shared: SharedSettings): string {
   const values = new Map<string, string[]>()
-  for (const key of sharedKeys(schema)) {
+  for (const key of sharedKeys) {
     const value = shared[key]
     if (value) values.set(key, value.split(','))
   }

@@ -31,18 +31,6 @@ export const kubernetesMessages = {
     },
     check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
   }),
-  'policies-ignored': defineProblem<ReportedProblemFields>({
-    meaning:
-      'The cluster has NetworkPolicies, but this installation is older than their enforcement. Every Pod reaches every other.',
-    examples: [{ subject: 'NetworkPolicies', reason: 'shop/db' }],
-    describe: ({ subject, reason }) =>
-      warningMessage(
-        `starling does not enforce the cluster's ${subject}: ${reason}`,
-        'set STARLING_ISOLATE=policies in the ConfigMap starling and restart the agents; STARLING_ISOLATE=off ends this warning',
-      ),
-    check: '`kubectl get networkpolicies --all-namespaces`',
-    fix: 'See [network policy](../reference/policy.md#kubernetes).',
-  }),
   'bridge-netfilter-off': defineProblem<ReportedProblemFields>({
     meaning:
       "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",

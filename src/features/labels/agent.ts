@@ -26,7 +26,10 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     onChange: (containers) => deliver({ type: 'label-users-read', containers }),
   })
   offers.dockerObservers = [...(offers.dockerObservers ?? []), tracker]
-  const api = new DockerApi(labels, clock)
+  const api = new DockerApi(labels, clock, {
+    settle: () => tracker.settle(),
+    onFollowersChanged: (hasAny) => deliver({ type: 'label-followers-changed', hasAny }),
+  })
   const unsubscribe = context.effects.subscribe({
     'shared-labels-changed': () => api.handleChange(),
   })

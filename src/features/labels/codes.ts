@@ -74,6 +74,26 @@ export const labelMessages = {
       ),
     check: '`starling explain PROXY CONTAINER`',
   }),
+  'labels-withheld': defineProblem<Record<'containers' | 'keys' | 'prefixes', readonly string[]>>({
+    meaning:
+      "A container has a label that is not shared, and that the `constraints` of this host's Traefik name, or may name. Traefik might refuse the container on Docker's socket, so it gets no route.",
+    examples: [
+      { containers: ['wiki-web-1'], keys: ['zone'], prefixes: ['traefik'] },
+      { containers: ['wiki-web-1'], keys: ['*'], prefixes: ['traefik'] },
+    ],
+    describe: ({ containers, keys, prefixes }) =>
+      keys.includes('*')
+        ? warningMessage(
+            `Traefik gets no route to ${formatShortList(containers)}, which has labels that are not shared, because the agent cannot read Traefik's constraints`,
+            'run Traefik in Docker, with its settings in flags, variables or its usual file; or share all labels of those containers',
+          )
+        : warningMessage(
+            `Traefik gets no route to ${formatShortList(containers)}, because it needs the label ${formatShortList(keys)}, which is not shared`,
+            `on each host, run starling set shareLabels=${[...new Set([...prefixes, ...keys])].join()}`,
+          ),
+    check: '`docker inspect CONTAINER`',
+    fix: "Add the label's key to `shareLabels` on each host, or run Traefik where the agent can read its settings.",
+  }),
   'labels-reader-wrong': defineProblem<{ container: string; mistake: 'network' | 'mount' }>({
     meaning:
       "A container that reads the shared labels is not on starling's network, or mounts the socket in place of its directory.",

@@ -20,8 +20,18 @@ const eventDelay = { minMs: 25, maxMs: 500 }
 const drainWait = { quietMs: 1_000, maxMs: 5_000 }
 const listsRemembered = 4
 
+type Labels = Pick<LabelsView, 'containers' | 'isComplete' | 'constrainedKeys' | 'mayTraefikServe'>
+
+export interface ProxyHooks {
+  /** Resolves once the settings of the proxies that have started so far are known. */
+  settle(): Promise<unknown>
+  onFollowersChanged(hasAny: boolean): void
+}
+
 export class DockerApi {
-  readonly #labels: Pick<LabelsView, 'containers' | 'isComplete'>
+  readonly #labels: Labels
+  readonly #hooks: ProxyHooks | undefined
+  #announcedKeys = ''
   readonly #clock: Clock
   /** The answers that wait for a complete list. */
   readonly #held = new Map<ServerResponse, () => void>()
@@ -36,7 +46,8 @@ export class DockerApi {
   #cancelEvent: (() => void) | undefined
   #isClosing = false
 
-  constructor(labels: Pick<LabelsView, 'containers' | 'isComplete'>, clock: Clock) {
+  constructor(labels: Labels, clock: Clock, hooks?: ProxyHooks) {
+    this.#hooks = hooks
     this.#labels = labels
     this.#clock = clock
   }
@@ -98,7 +109,10 @@ export class DockerApi {
     return () => {
       if (this.#isClosing) refuse(response, 503, "starling's agent is stopping: try again")
       else if (path === '/events') this.#subscribe(response)
-      else this.#list(query.get('filters') ?? '', response)
+      else
+        void Promise.resolve(this.#hooks?.settle()).then(() =>
+          this.#list(query.get('filters') ?? '', response),
+        )
     }
   }
 
@@ -128,15 +142,23 @@ export class DockerApi {
         .find(Boolean) ??
       containers.find(({ name }) => name === reference) ??
       containers.find((each) => idOf(each).startsWith(reference))
-    if (container) send(response, detailsOf(container))
+    if (container)
+      send(response, detailsOf(container, { isServed: this.#labels.mayTraefikServe(container) }))
     else refuse(response, 404, `No such container: ${reference}`)
   }
 
   /** Begins with an event, because Traefik misses a change between its first list and its subscription. */
   #subscribe(response: ServerResponse): void {
-    if (this.#streams.size === 0) this.#announced = this.#labels.containers
+    if (this.#streams.size === 0) {
+      this.#announced = this.#labels.containers
+      this.#announcedKeys = String(this.#labels.constrainedKeys)
+    }
     this.#streams.add(response)
-    response.on('close', () => this.#streams.delete(response))
+    this.#hooks?.onFollowersChanged(true)
+    response.on('close', () => {
+      this.#streams.delete(response)
+      if (!this.#isClosing) this.#hooks?.onFollowersChanged(this.#streams.size > 0)
+    })
     response.writeHead(200, jsonHeaders).write(`${JSON.stringify(eventOf('start', undefined))}\n`)
   }
 
@@ -154,8 +176,11 @@ export class DockerApi {
     const { containers } = this.#labels
     const { added, removed } = diffByIdentity(this.#announced, containers)
     this.#announced = containers
-    if (added.length + removed.length === 0) return
-    const event = added.length > 0 ? eventOf('start', added[0]) : eventOf('die', removed[0])
+    const keys = String(this.#labels.constrainedKeys)
+    if (added.length + removed.length === 0 && keys === this.#announcedKeys) return
+    this.#announcedKeys = keys
+    const event =
+      added.length === 0 && removed[0] ? eventOf('die', removed[0]) : eventOf('start', added[0])
     // A client that has stopped reading has enough events waiting.
     for (const stream of this.#streams)
       if (!stream.writableNeedDrain) stream.write(`${JSON.stringify(event)}\n`)

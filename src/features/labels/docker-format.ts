@@ -4,6 +4,7 @@ import { hash } from 'node:crypto'
 import { memoized } from '../../core/step/memoized.ts'
 import { composeLabelKey } from '../docker/workload.ts'
 import type { ListedContainer } from './core/directory.ts'
+import { isUnderPrefix } from './core/list.ts'
 
 /** Traefik picks any of a container's networks, so there is only one. */
 export const network = { Name: 'starling', Id: hash('sha256', 'starling') } as const
@@ -38,7 +39,10 @@ export const summaryOf = (container: ListedContainer): object => ({
 })
 
 /** The answer to `/containers/ID/json`. Traefik reads `Running` before 3.6, and `Status` since. */
-export const detailsOf = (container: ListedContainer): object => ({
+export const detailsOf = (
+  container: ListedContainer,
+  { isServed }: { isServed: boolean },
+): object => ({
   Id: idOf(container),
   Name: `/${container.name}`,
   State: {
@@ -46,13 +50,23 @@ export const detailsOf = (container: ListedContainer): object => ({
     Running: true,
     ...(container.health && { Health: { Status: container.health } }),
   },
-  Config: { Labels: labelsOf(container) },
+  Config: { Labels: isServed ? labelsOf(container) : labelsThatDisable(container) },
   HostConfig: { NetworkMode: network.Name },
   NetworkSettings: {
     Ports: Object.fromEntries(container.ports.map((port) => [port, null])),
     Networks: networksOf(container),
   },
 })
+
+/** Unless it is told otherwise, Traefik gives a route to any container, even to one without its labels. */
+const labelsThatDisable = (container: ListedContainer): Record<string, string> =>
+  labelsOf({
+    ...container,
+    labels: [
+      ...container.labels.filter((label) => !isUnderPrefix(label, 'traefik')),
+      ['traefik.enable', 'false'],
+    ],
+  })
 
 /** Prometheus reads only `IPAddress`, so that has the IPv6 address if there is no other. */
 const networksOf = ({ addresses }: ListedContainer): object => ({

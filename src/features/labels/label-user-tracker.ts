@@ -9,7 +9,9 @@ import {
 } from '../docker/docker-client.ts'
 import type { DockerObserver } from '../docker/docker-event-watcher.ts'
 import type { DockerContainer } from './core/readers.ts'
+import { constrainedKeysIn } from './core/traefik-constraints.ts'
 import { socketName } from './socket.ts'
+import { readTraefikSettings } from './traefik-settings.ts'
 
 export interface LabelUserTrackerDeps {
   /** The directory of the socket. */
@@ -20,7 +22,7 @@ export interface LabelUserTrackerDeps {
 
 export class LabelUserTracker implements DockerObserver {
   readonly #deps: LabelUserTrackerDeps
-  readonly #containers = new Map<string, DockerContainer>()
+  #containers = new Map<string, DockerContainer>()
   /** The latest request about each container. An answer counts only while its request is here. */
   readonly #requests = new Map<string, Promise<unknown>>()
   #engine: DockerClient | undefined
@@ -29,20 +31,29 @@ export class LabelUserTracker implements DockerObserver {
     this.#deps = deps
   }
 
-  async handleConnected(engine: DockerClient): Promise<void> {
-    const listed = await engine.call('GET', '/containers/json')
-    this.#engine = engine
-    this.#containers.clear()
-    for (const each of Array.isArray(listed) ? listed : []) {
-      const user = this.#describe({ ...each, Name: each.Names?.at(-1) })
-      if (user) this.#containers.set(each.Id, user)
-    }
-    this.#deps.onChange([...this.#containers.values()])
+  /** Resolves once the containers that have started so far are described. */
+  settle(): Promise<unknown> {
+    return Promise.allSettled(this.#requests.values())
   }
 
+  async handleConnected(engine: DockerClient): Promise<void> {
+    const listed = await engine.call('GET', '/containers/json')
+    const users = new Map<string, DockerContainer>()
+    for (const each of Array.isArray(listed) ? listed : []) {
+      const user = this.#describe({ ...each, Name: each.Names?.at(-1) })
+      const described = user?.mount ? await this.#inspect(engine, each.Id) : user
+      if (described) users.set(each.Id, described)
+    }
+    this.#engine = engine
+    this.#containers = users
+    this.#deps.onChange([...users.values()])
+  }
+
+  /** With live-restore, a proxy outlives dockerd. */
   handleDisconnected(): void {
     this.#requests.clear()
-    for (const id of this.#containers.keys()) this.#set(id, undefined)
+    for (const [id, { constrainedKeys }] of this.#containers)
+      if (!constrainedKeys) this.#set(id, undefined)
   }
 
   /** Asks nothing about a container that ends, because that would restart a dockerd that is shutting down. */
@@ -53,16 +64,28 @@ export class LabelUserTracker implements DockerObserver {
     }
     if (event.type !== 'container' || !this.#engine) return
     const { id } = event
-    // An error about one container must not end the watcher's connection.
-    const request = this.#engine.call('GET', `/containers/${id}/json`).catch((thrown) => {
-      if (!isDockerErrorResponse(thrown)) throw thrown
+    const request: Promise<void> = this.#inspect(this.#engine, id).then((user) => {
+      if (this.#requests.get(id) !== request) return
+      this.#requests.delete(id)
+      this.#set(id, user)
     })
     this.#requests.set(id, request)
-    const answer = objectOrEmpty(await request)
-    if (this.#requests.get(id) !== request) return
-    this.#requests.delete(id)
-    const container = { ...answer, ...objectOrEmpty(answer.Config) }
-    this.#set(id, objectOrEmpty(answer.State).Running ? this.#describe(container) : undefined)
+    await request
+  }
+
+  async #inspect(engine: DockerClient, id: string): Promise<DockerContainer | undefined> {
+    // An error about one container must not end the watcher's connection.
+    const details = objectOrEmpty(
+      await engine.call('GET', `/containers/${id}/json`).catch((thrown) => {
+        if (!isDockerErrorResponse(thrown)) throw thrown
+      }),
+    )
+    if (!objectOrEmpty(details.State).Running) return undefined
+    const user = this.#describe({ ...details, ...objectOrEmpty(details.Config) })
+    if (!user?.mount) return user
+    const keys = constrainedKeysIn(await readTraefikSettings(engine, details))
+    const isTraefik = /traefik/i.test([user.name, user.image, details.Path].join(' '))
+    return keys || isTraefik ? { ...user, constrainedKeys: keys ?? 'unknown' } : user
   }
 
   #set(id: string, user: DockerContainer | undefined): void {

@@ -57,7 +57,8 @@ export async function start(
   // Returns the addresses to listen on: the gateway of each local subnet. This includes subnets that the node no longer
   // owns, because containers that remain in them still query the old gateway.
   const gateways = (): Map<string, Address> => {
-    const subnets = [...view.ipam.subnets.map(({ prefix }) => prefix)]
+    // The allocator has no subnet until the firewall's rules are written, but running containers need names before that.
+    const subnets = view.own.claims.map(({ prefix }) => prefix)
     for (const { lease } of view.kept) subnets.push(lease.subnet)
     return new Map(subnets.map(gatewayOf).map((gateway) => [gateway.text, gateway]))
   }

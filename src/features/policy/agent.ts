@@ -20,42 +20,48 @@ import { PolicyReadinessGate } from './policy-readiness-gate.ts'
 const conntrackCheckMs = 10_000
 
 export async function start(context: DaemonContext<PolicySettings>): Promise<RunningFeature> {
-  const { config, agentControl, clock, offers, log, deliver } = context
+  const { config, agentControl, clock, offers, log } = context
   const view = agentControl.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
-  const links = watchBridgeLinks(context)
   const conntrack = new ConntrackCleaner(config.pools, {
     warn: (message) => log.warn(message),
     onIdle: () => gate.recheck(),
   })
   const gate: PolicyReadinessGate = new PolicyReadinessGate({ policy, conntrack, clock })
-  let lastModuleError: string | undefined
-  const checking = runRepeatedly(clock, async () => {
-    const lack = await conntrack.checkKernelModule()
-    if (lack !== lastModuleError) deliver({ type: 'conntrack-checked', lack })
-    lastModuleError = lack
-    return conntrackCheckMs
-  })
+  let host: ReturnType<typeof watchHost> | undefined
+  let closing: Promise<void> | undefined
+  const followPolicy = (): void => {
+    if (policy.needsPorts) host ??= watchHost(context, conntrack)
+    else if (host) {
+      closing = host.close()
+      host = undefined
+    }
+  }
+  followPolicy()
   const kubernetes =
     config.isolate === 'policies'
       ? (await import('./watch-policy-objects.ts')).watchPolicyObjects(context)
       : undefined
 
   const unsubscribe = context.effects.subscribe({
-    'bridge-configured': () => links.read(),
+    'bridge-configured': () => host?.readLinks(),
     'lease-granted': ({ lease }) => {
-      links.read()
-      if (!isPlaceholderLease(lease)) conntrack.removeEntries(lease.address, 'all')
+      host?.readLinks()
+      if (policy.needsPorts && !isPlaceholderLease(lease))
+        conntrack.removeEntries(lease.address, 'all')
     },
     'lease-released': ({ lease }) => conntrack.handleLeaseReleased(lease.address.text),
     'other-addresses-covered': ({ addresses }) => {
       // Reread the bridge ports, because a container that has joined another network may have a new port on that
       // network's bridge.
-      links.read()
+      host?.readLinks()
       for (const address of addresses) conntrack.removeEntries(address, 'unanswered')
     },
-    'recheck-starts': () => gate.recheck(),
+    'recheck-starts': () => {
+      followPolicy()
+      gate.recheck()
+    },
   })
 
   offers.startGate = (leases) => gate.wait(leases)
@@ -69,16 +75,35 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   return {
     async close() {
       unsubscribe()
-      await checking.stop()
-      await Promise.all([links.close(), conntrack.close(), kubernetes?.close()])
+      await Promise.all([closing, host?.close()])
+      await Promise.all([conntrack.close(), kubernetes?.close()])
     },
+  }
+}
+
+/** Follows the bridge's ports, and whether the kernel can end connections. */
+function watchHost(
+  context: DaemonContext,
+  conntrack: ConntrackCleaner,
+): { readLinks(): void; close(): Promise<void> } {
+  const links = watchBridgeLinks(context)
+  let reported: string | undefined | null = null
+  const checking = runRepeatedly(context.clock, async () => {
+    const lack = await conntrack.checkKernelModule()
+    if (lack !== reported) context.deliver({ type: 'conntrack-checked', lack })
+    reported = lack
+    return conntrackCheckMs
+  })
+  return {
+    readLinks: links.read,
+    close: async () => void (await Promise.all([checking.stop(), links.close()])),
   }
 }
 
 export const traceFlow: FlowTraceHook = ({ from, to, port }, { policy, own, ipam, isolate }) => {
   const gateways = ipam.subnets.map(({ prefix }) => gatewayOf(prefix))
   const all = [...own.nextHops, ...gateways]
-  const host = { ingress: all, egress: isolate === 'projects' ? gateways : all }
+  const host = { ingress: all, egress: isolate === 'policies' ? all : gateways }
   const connection = { server: to, ...(port && { port }) }
   const [leaving, arriving] = [
     { direction: 'egress', own: from, peer: to } as const,

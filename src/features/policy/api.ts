@@ -35,6 +35,6 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ offers }) => 
   FindContainers: async ({ name }) => ({ found: offers.policy?.find(name) ?? [] }),
 })
 
-export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ isolate = '' }) => ({
-  isolate,
+export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ isolate = '', policy }) => ({
+  isolate: policy?.source.isolatesProjects ? 'projects' : isolate,
 })

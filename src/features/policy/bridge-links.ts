@@ -37,14 +37,16 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
   const read = coalesceRuns(async () => {
     if (isClosed) return
     const from = clock.now()
-    const { ipam } = agentControl.view()
+    const { ipam, isolate } = agentControl.view()
     const subnets = ipam.subnets.map(({ prefix }) => prefix)
     const own = { leases: ipam.leases(), subnets, leaseCutoffMs: wallMs() - dockerPortDelayMs }
     let ageMs = from - askedAt
     try {
       const { links, unbound } = await readLinks({ socket, reader, name: config.bridge }, own)
       deliver({ type: 'links-read', links })
-      if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
+      const awaitsFlags =
+        links.bridge === 'unfiltered' && links.hasNetfilter && isolate !== 'declared'
+      if (!awaitsFlags) ageMs = Number.POSITIVE_INFINITY
       for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
     } catch (thrown) {
       if (!isClosed) deliver({ type: 'links-unreadable', error: errorMessageOf(thrown) })
@@ -117,6 +119,7 @@ async function readLinks(
   const behind = await readAddressesBehindPorts(socket, others, subnets)
   const links: ObservedBridgeAndPorts = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
+    ...(bridge && { mac: formatMac(bridge.mac) }),
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
     ports: attached.map((link) => {

@@ -27,13 +27,13 @@ export const policyMessages = {
     meaning:
       'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',
     examples: [
-      { why: 'no-netfilter', error: '' },
       { why: 'no-conntrack', error: 'Linux 6.1.0-40-arm64 lacks the module nf_conntrack_netlink' },
       { why: 'no-nft', error: '' },
       { why: 'nft-failed', error: 'nft did not end within 10 s' },
       { why: 'unreadable', error: 'no answer from the kernel: ETIMEDOUT' },
       { why: 'ipvs', error: '' },
       { why: 'lan-bridge', error: '' },
+      { why: 'no-bridge', error: '' },
     ],
     describe: ({ why, error: detail }) =>
       warningMessage(
@@ -42,8 +42,8 @@ export const policyMessages = {
           adviceIfModulesMissing(detail) ??
           enforcementObstacles[why].fix,
       ),
-    check: '`ls /proc/sys/net/bridge`; `nft list chains`',
-    fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
+    check: '`nft list chains`',
+    fix: 'The message names it. See also [what a host needs](../guides/policy.md#what-a-host-needs).',
   }),
   'policy-unlisted': defineProblem<{ kinds: readonly string[] }>({
     meaning:
@@ -115,14 +115,14 @@ export const policyMessages = {
     examples: [{ containers: ['shop-db-1'] }],
     describe: ({ containers }) =>
       warningMessage(
-        `every container can reach ${formatShortList(containers)} despite the label starling.allow, because this host does not isolate`,
-        'run starling set isolate=projects on all hosts, or remove the label',
+        `every container can reach ${formatShortList(containers)} despite the label starling.allow, because isolate is off`,
+        'run starling set --unset isolate, or remove the label',
       ),
     check: '`starling config`',
   }),
   'isolation-differs': defineProblem<{ nodes: readonly string[]; isOnHere: boolean }>({
     meaning:
-      'Only some hosts have `isolate: projects`. The containers of the others are open, and no project or name admits them.',
+      'Some hosts isolate projects, and others have `isolate: off`. The containers of those are open, and no project or name admits them.',
     examples: [
       { nodes: ['h3'], isOnHere: true },
       { nodes: ['h3', 'h9'], isOnHere: false },
@@ -132,7 +132,7 @@ export const policyMessages = {
         isOnHere
           ? `isolate is projects here but off on ${formatShortList(nodes)}, whose containers are open and cannot reach their projects here`
           : `isolate is off here but projects on ${formatShortList(nodes)}, where this host's containers cannot reach their projects once that is in effect`,
-        'give isolate the same value on all hosts, as with starling set isolate=projects; upgrade those that lack the setting',
+        'give isolate the same value on all hosts, as with starling set isolate=projects',
       ),
     check: '`starling config` on each host',
   }),

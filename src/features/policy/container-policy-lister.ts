@@ -5,7 +5,7 @@ import { families } from '../../core/kernel/tables/table.ts'
 import { compareStrings } from '../../core/text/compare-strings.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { ContainerPolicyLookup } from './api.ts'
-import { describePeer, formatPorts, unrestrictedPolicy } from './core/allowed/network-policy.ts'
+import { describePeer, formatPorts } from './core/allowed/network-policy.ts'
 import type { PolicyView } from './core/policy-enforcer.ts'
 import { isolationSetName, type PolicyDirection } from './core/rules/connection-rules.ts'
 import type { LocalContainer } from './core/rules/rule-inputs.ts'
@@ -16,10 +16,7 @@ export const createContainerPolicyLister = (
   table: string,
 ): ContainerPolicyLookup['containers'] =>
   coalesceRuns(async () => {
-    const waiting = unrestrictedPolicy('isolation waits until all hosts can follow')
-    const containers = policy.isStaged
-      ? policy.containers.map((each) => ({ ...each, ingress: waiting }))
-      : policy.containers
+    const { containers } = policy
     const ingress = await createPolicyDescriber(containers, 'ingress', table)
     const egress = await createPolicyDescriber(containers, 'egress', table)
     return containers

@@ -5,25 +5,25 @@
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { ProblemDetector } from '../../core/agent/feature-state-machine.ts'
-import { publishesContainerList } from '../../core/records/record.ts'
 import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
 import { policyMessages } from './codes.ts'
-import { memberListName } from './core/fields.ts'
+import { asksForProjects } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = assignSettingsToGroup('Host network', {
-  isolate: defineScalarSetting(oneOf('off', 'projects', 'policies'), {
-    default: ['off'],
+  isolate: defineScalarSetting(oneOf('declared', 'projects', 'policies', 'off'), {
+    default: ['declared'],
+    defaultText: 'declared; on Kubernetes, policies',
     about:
-      "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",
+      "declared: enforces the networks of starling compose, and the label starling.allow. projects: every other Compose project or Nomad job admits only itself too. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",
     tradeOffs:
-      'Needs nft and the module br_netfilter. A container can send only from its own addresses.',
-    bounds: 'off, projects or policies; policies only with kubernetes, projects only without',
+      'Needs nft. On a host that isolates, a container can send only from its own addresses.',
+    bounds: 'declared or projects without kubernetes, policies with it, or off',
     sharedViaInvitation: 'optional',
     impliedValue: 'projects',
     stagedValue: 'projects',
-    kubernetesDefault: 'policies',
+    defaultOnKubernetes: 'policies',
   }),
 })
 
@@ -39,7 +39,7 @@ const checkWhileOff: ProblemDetector = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (publishesContainerList(record, memberListName) ? record.name : []))
+    .flatMap((record) => (asksForProjects(record) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),
@@ -64,10 +64,10 @@ export const policyFeature = defineFeature({
   settings,
   validateSettings({ isolate, bridge, kubernetes }, refuse) {
     if (isolate === undefined || isolate === 'off') return
-    if (bridge === 'none')
+    if (isolate !== 'declared' && bridge === 'none')
       refuse('isolate', 'isolate is on, and bridge is none', 'set isolate to off')
-    else if (isolate === 'projects' && kubernetes)
-      refuse('isolate', 'isolate is projects, but Kubernetes has no projects', 'write policies')
+    else if (isolate !== 'policies' && kubernetes)
+      refuse('isolate', `isolate is ${isolate}, but Kubernetes has no projects`, 'write policies')
     else if (isolate === 'policies' && kubernetes === false)
       refuse('isolate', 'isolate is policies, which only Kubernetes has', 'write projects')
   },
@@ -75,13 +75,14 @@ export const policyFeature = defineFeature({
   tables: [policyTable],
   isEnabled: ({ isolate }) => isolate !== 'off',
   checkWhileOff,
-  stateMachine: ({ isolate }) =>
-    isolate === 'policies'
-      ? import('./core/identities/pods/pod-policy-source.ts')
-      : import('./core/identities/projects/project-policy-source.ts'),
+  async stateMachine({ isolate }) {
+    if (isolate === 'policies') return import('./core/identities/pods/pod-policy-source.ts')
+    const { stateMachineFor } = await import('./core/identities/projects/project-policy-source.ts')
+    return { createStateMachine: stateMachineFor(isolate === 'projects' ? isolate : 'declared') }
+  },
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
   requiredModules: ({ valuesByKey }) =>
-    (valuesByKey.get('isolate') ?? 'off') === 'off' ? [] : [policyModules],
+    ['projects', 'policies'].includes(valuesByKey.get('isolate') ?? '') ? [policyModules] : [],
 })

@@ -87,7 +87,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     type: 'services-loaded',
     createStateMachine: servicesFeatureFactory({
       ...bridgeState,
-      isolates: view.isolate !== undefined,
+      isolate: view.isolate,
     }),
   })
   const maintenanceLoop = runRepeatedly(clock, async () => {

@@ -18,6 +18,7 @@ const forget = (project: string): AssignComposeRequest => ({
   file: null,
   mounts: [],
   containers: [],
+  standings: [],
   reservation: null,
   sweep: false,
 })

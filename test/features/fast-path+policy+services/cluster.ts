@@ -20,7 +20,7 @@ export interface FastCluster extends Record<'first' | 'near' | 'far', TalkingCon
 export const isolatingFlags = ['--fast-path', '--isolate', 'projects']
 export const metricsAddress = '127.0.0.1:7872'
 
-export async function startCluster(lab: Lab): Promise<FastCluster> {
+export async function startCluster(lab: Lab, flags: readonly string[] = []): Promise<FastCluster> {
   const router = { namespace: `${lab.name}-switch` }
   for (const lan of [1, 2]) {
     await lab.addLan(lan)
@@ -34,7 +34,7 @@ export async function startCluster(lab: Lab): Promise<FastCluster> {
   const hosts = [first, near, far]
   for (const host of hosts) {
     await addObserver(host)
-    await startAgent(host, ['--fast-path'])
+    await startAgent(host, ['--fast-path', ...flags])
   }
   await waitUntilAllHealthy(lab)
   return {

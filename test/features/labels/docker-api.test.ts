@@ -11,6 +11,7 @@ import { createInterface } from 'node:readline'
 import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import type { ListedContainer } from '../../../src/features/labels/core/directory.ts'
+import { isForTraefik } from '../../../src/features/labels/core/traefik-constraints.ts'
 import { DockerApi } from '../../../src/features/labels/docker-api.ts'
 import { idOf } from '../../../src/features/labels/docker-format.ts'
 import { listenInDirectory } from '../../../src/features/labels/socket.ts'
@@ -32,7 +33,12 @@ async function serve(t: TestContext, isComplete = true) {
   const root = await mkdtemp(join(tmpdir(), 'starling-labels-'))
   const directory = join(root, 'shared/labels')
   const socketPath = join(directory, 'docker.sock')
-  const labels = { containers: [web, db], isComplete }
+  const labels = {
+    containers: [web, db],
+    isComplete,
+    constrainedKeys: [],
+    mayTraefikServe: isForTraefik,
+  }
   const clock = new FakeClock()
   const api = new DockerApi(labels, clock)
   const server = createServer((...args) => api.handleRequest(...args))

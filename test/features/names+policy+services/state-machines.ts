@@ -9,20 +9,20 @@ import { nomadWorkload, type Workload } from '../../../src/core/addresses/worklo
 import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine as createNames } from '../../../src/features/names/core/names.ts'
-import { createStateMachine as createProjects } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
+import { stateMachineFor } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
 import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
 import { fakeBridgeAndPortsEvent } from '../policy/fake-bridge.ts'
 
 /** Creates the policy feature, and gives it fake bridge ports. Simulated hosts have no adapter to read real ones. */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
-  const stateMachine = createProjects(context, base)
+  const stateMachine = stateMachineFor('projects')(context, base)
   context.createTimer('links', () => stateMachine.handle(fakeBridgeAndPortsEvent())).dueIn(1)
   return stateMachine
 }
 
 export const factoriesOfFeaturesUnderTest = [
   createPolicyWithFakeLinks,
-  servicesFeatureFactory({ mac: '', absent: [], isolates: true }),
+  servicesFeatureFactory({ mac: '', absent: [], isolate: 'projects' }),
   createNames,
 ]
 

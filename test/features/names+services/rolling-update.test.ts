@@ -20,10 +20,7 @@ const stepMs = 5
 const timeoutMs = 60_000
 
 test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
-  const stateMachines = [
-    servicesFeatureFactory({ mac: '', absent: [], isolates: false }),
-    createNames,
-  ]
+  const stateMachines = [servicesFeatureFactory({ mac: '', absent: [] }), createNames]
   const cluster = startSettledCluster({ nodes: hosts, stateMachines })
   const { world } = cluster
   const host = cluster.host(hosts - 1)

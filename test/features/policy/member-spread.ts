@@ -6,7 +6,7 @@
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature-state-machine.ts'
-import { createStateMachine } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
+import { stateMachineFor } from '../../../src/features/policy/core/identities/projects/project-policy-source.ts'
 import { fakeBridgeAndPortsEvent } from './fake-bridge.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
@@ -16,7 +16,7 @@ const nodes = Number(process.argv[2] ?? 64)
  * ports to read.
  */
 const createPolicyWithFakeLinks: FeatureStateMachineFactory = (context, base) => {
-  const stateMachine = createStateMachine(context, base)
+  const stateMachine = stateMachineFor('projects')(context, base)
   stateMachine.handle(fakeBridgeAndPortsEvent())
   return stateMachine
 }

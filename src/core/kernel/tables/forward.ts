@@ -204,6 +204,7 @@ function outboundChain(state: ForwardTableState): NftTableChain {
       ...(docker
         ? [`meta oifkind "bridge" oifname != ${linkSet(docker.otherLinks)} goto to-docker`]
         : []),
+      ...forgedSourceRules(state),
       ...unwantedEntryMatches(state, 'daddr').map((match) => `${match} return`),
       ...perPool(state, (ip, v) => `${ip} daddr @cluster${v} goto early`),
       ...replies(announced, 'announced'),
@@ -211,6 +212,12 @@ function outboundChain(state: ForwardTableState): NftTableChain {
     ],
   }
 }
+
+/** Other hosts admit containers by their addresses, so even a host that isolates nothing must not lend those. */
+const forgedSourceRules = (state: ForwardTableState): string[] =>
+  perPool(state, (ip, v) =>
+    state.allowFrom ? `${ip} saddr @remote${v} fib saddr . iif oif missing drop` : [],
+  )
 
 /** Matches the last address of another host's subnet, with which its listed machines arrive, if this host lists nobody. */
 const unwantedEntryMatches = (state: ForwardTableState, end: 'saddr' | 'daddr'): string[] =>
@@ -254,6 +261,7 @@ function strangerChains(state: ForwardTableState): NftTableChain[] {
   ]
   const transit = [
     ...(firewalld ? [unlessRedirected] : []),
+    ...forgedSourceRules(state).flatMap((rule) => fromRuntimeBridges(state, rule)),
     ...passingThrough(state),
     'ct direction reply return',
     'ct state related return',

@@ -25,7 +25,7 @@ export interface NftTableDefinition<State = unknown> {
    */
   readonly isUrgent?: true
   /**
-   * The stageable setting that this table enforces. While the setting has its strict value, the agent reads the table
+   * The stageable setting that this table enforces. Unless the setting is off, the agent reads the table
    * at its start, because the kernel can be more recent than the state directory.
    */
   readonly enforces?: string

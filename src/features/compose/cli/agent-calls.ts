@@ -40,7 +40,7 @@ export class AgentCalls {
   }
 
   async assign(change: Partial<AssignComposeRequest>): Promise<void> {
-    const lists = { add: [], remove: [], mounts: [], containers: [] }
+    const lists = { add: [], remove: [], mounts: [], containers: [], standings: [] }
     const request = {
       project: '',
       file: null,

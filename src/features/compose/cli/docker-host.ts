@@ -7,8 +7,9 @@ import { CommandError } from '../../../cli/session.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
-import { createDockerClient } from '../../docker/docker-client.ts'
+import { createDockerClient, type DockerClient } from '../../docker/docker-client.ts'
 import { daemonJsonPath } from '../../docker/dockerd.ts'
+import { composeLabelKey } from '../../docker/workload.ts'
 import type { HostFacts } from '../core/plan/networks.ts'
 import { isChosenName } from '../core/search-domains.ts'
 import {
@@ -22,6 +23,8 @@ export interface DockerFacts extends Omit<HostFacts, 'node' | 'gateways' | 'inte
   readonly dockerSocket: string
   /** The project's containers. */
   readonly containers: readonly ListedContainer[]
+  /** The keys of the project's volumes that Docker has here. */
+  readonly volumes: readonly string[]
   /** The other containers on starling's network. */
   readonly neighbours: readonly ListedContainer[]
 }
@@ -57,9 +60,10 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
   const dockerSocket = await findDockerSocket()
   const engine = createDockerClient(`unix://${dockerSocket}`)
   const daemon = parseObjectOrEmpty(await readOrEmpty(daemonJsonPath))
-  const [networks, containers, resolver, dockerVersion] = await Promise.all([
+  const [networks, containers, volumes, resolver, dockerVersion] = await Promise.all([
     engine.call('GET', '/networks') as Promise<ListedNetwork[]>,
     listContainers(engine),
+    listVolumeKeys(engine, project),
     readDefaultResolver(daemon),
     engine.version(),
   ])
@@ -81,6 +85,7 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
     resolver,
     dockerSocket,
     containers: containers.filter(isOurs),
+    volumes,
     neighbours,
     dockerVersion,
     hostGateways:
@@ -104,6 +109,17 @@ export async function readDockerFacts(project: string): Promise<DockerFacts> {
     foreignNames: neighbours.flatMap(chosenNamesOf),
     sharedNetworks: containers.filter(keepsItsNetworks).flatMap(networksOf),
   }
+}
+
+async function listVolumeKeys(engine: DockerClient, project: string): Promise<string[]> {
+  const filters = JSON.stringify({ label: [`${composeLabelKey('project')}=${project}`] })
+  const { Volumes } = (await engine.call(
+    'GET',
+    `/volumes?${new URLSearchParams({ filters })}`,
+  )) as {
+    Volumes?: readonly Pick<ListedContainer, 'Labels'>[] | null
+  }
+  return (Volumes ?? []).flatMap((volume) => composeLabelOf(volume, 'volume') ?? [])
 }
 
 const defaultHost = 'unix:///var/run/docker.sock'

@@ -49,16 +49,26 @@ export async function passThrough(context: CommandContext, args: readonly string
   if (isLocal && commandsOnOne.includes(command))
     return run().catch(async (thrown) => {
       const placements = compose.interruption.aborted ? [] : await placementsMet(context)
-      if (!placements.some(({ own }) => own)) describeWhereabouts(placements).forEach(printNotice)
+      printAbsent(placements)
       throw thrown
     })
   if (!isLocal || !commandsOnMany.includes(command)) return run()
   if (command === 'down' || command === 'rm') return remove(context, run)
-  const locating = placementsMet(context)
-  if (command === 'ps') return list(context, await run().then(() => locating))
-  describeWhereabouts(await locating).forEach(printNotice)
+  if (command === 'ps') {
+    const locating = placementsMet(context)
+    return list(context, await run().then(() => locating))
+  }
+  if (servicesNamedIn(invocation).length > 0) printAbsent(await placementsMet(context))
   compose.interruption.throwIfAborted()
   await run()
+}
+
+/** Names the hosts of the services that this one lacks. */
+function printAbsent(placements: readonly ServicePlacement[]): void {
+  const local = placements.flatMap(({ own, service }) => (own ? service : []))
+  describeWhereabouts(placements.filter(({ service }) => !local.includes(service))).forEach(
+    printNotice,
+  )
 }
 
 export async function forget(context: CommandContext): Promise<void> {

@@ -5,7 +5,8 @@ import { withDependencies } from '../core/plan/project.ts'
 import { composeLabelOf } from '../list-containers.ts'
 import { hasAnyFlag, isDryRun, onlyOptions, toWords } from './arguments.ts'
 import { awaitDependencies } from './await-dependencies.ts'
-import { assertRunnable, confirmSecondCopies, printWarnings } from './checks.ts'
+import { assertNothingLeftOut, assertRunnable, printWarnings } from './checks.ts'
+import { findRisks, requireConsent } from './consent.ts'
 import type { Findings } from './findings.ts'
 import { printNotice } from './notice.ts'
 import { removedOrphans } from './orphans.ts'
@@ -35,6 +36,7 @@ export async function runWithOverride(first: Findings): Promise<void> {
     if (!isDryRun(invocation))
       await agent.assign({ project: project.name, sweep: true, ...change }).catch(() => undefined)
   }
+  await assertNothingLeftOut(found, selection)
 }
 
 /** Settles with the operator and with the other hosts which services this host creates. */
@@ -44,7 +46,7 @@ async function agreeOnServices(
 ): Promise<[Findings, Selection]> {
   const wanted = selectServices(found)
   assertRunnable(found, wanted)
-  await confirmSecondCopies(found, wanted)
+  await requireConsent(found, wanted)
   if (isDryRun(found.invocation)) return [found, wanted]
   const free = wanted.named.length > 0 ? [] : wanted.added
   const lost = await reservation.findLost(
@@ -53,7 +55,10 @@ async function agreeOnServices(
   const selection = selectServices(found, lost)
   await reservation.hold(selection.added)
   if (lost.length === 0) return [found, selection]
-  return [{ ...found, placements: await found.readPlacements() }, selection]
+  const latest = { ...found, placements: await found.readPlacements() }
+  // The other host may have taken a service that shares a volume with one of these.
+  if (findRisks(found, wanted).length === 0) await requireConsent(latest, selection)
+  return [latest, selection]
 }
 
 async function runCommand(session: Session): Promise<void> {

@@ -4,7 +4,14 @@ import { assignedServices, defaultServices } from '../core/plan/placement.ts'
 import { replicasOf, withDependencies } from '../core/plan/project.ts'
 import { admitsHost } from '../core/plan/stack.ts'
 import { composeLabelOf } from '../list-containers.ts'
-import { hasFlag, type Option, serviceIn, servicesNamedIn, valuesOf } from './arguments.ts'
+import {
+  hasFlag,
+  type Option,
+  serviceIn,
+  servicesNamedIn,
+  valuesOf,
+  withoutOptions,
+} from './arguments.ts'
 import type { Findings } from './findings.ts'
 
 export interface Selection {
@@ -42,6 +49,7 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
     ...scales.keys(),
     ...valuesOf(options, 'exit-code-from'),
     ...found.survey.unfinished,
+    ...newInFile(found),
   ].filter(hasContainers)
   const selected =
     named.length > 0 ? named : byDefault(found, mentioned).filter((name) => !lost.includes(name))
@@ -59,6 +67,8 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
     names: named.length > 0 ? named : found.active,
     among: hasFlag(options, 'no-deps') ? [] : [...project.services.keys()],
   })
+  // Compose knows the flag only for these, and starling for all.
+  const takesYes = command === 'up' || command === 'create'
   const absent = onOneHost.filter((name) => !present.includes(name))
   return {
     named,
@@ -66,9 +76,17 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
     added,
     present,
     here,
-    options: localOptions(options, { present, absent }),
+    options: localOptions(takesYes ? options : withoutOptions(options, 'yes', 'y'), {
+      present,
+      absent,
+    }),
   }
 }
+
+const newInFile = ({ project, survey: { knownServices } }: Findings): string[] =>
+  [...project.services.keys()].filter(
+    (name) => knownServices.length > 0 && !knownServices.includes(name),
+  )
 
 function byDefault(found: Findings, mentioned: readonly string[]): readonly string[] {
   const { invocation, project, active, placements, docker } = found

@@ -3,6 +3,7 @@
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { standingOfNewCopy } from '../core/copies.ts'
 import { summarizeFile } from '../core/plan/file-summary.ts'
 import { formatOverride } from '../core/plan/override.ts'
 import { composeLabelOf } from '../list-containers.ts'
@@ -12,6 +13,7 @@ import { protectionOf } from './checks.ts'
 import { ContainerHooks } from './container-hooks.ts'
 import type { ComposeCall } from './docker-compose.ts'
 import { serveDockerProxy } from './docker-proxy.ts'
+import { digestOfFile } from './file-digest.ts'
 import type { Findings } from './findings.ts'
 import type { Reservation } from './reservation.ts'
 import { createsServices, type Selection } from './selection.ts'
@@ -48,8 +50,15 @@ export class Session implements AsyncDisposable {
     const isFree = (name: string) => !this.found.placements.some(({ service }) => service === name)
     const wanted = [...new Set([...added, ...survey.unfinished.filter(isFree)])]
     const file = createsServices(invocation.command)
-      ? { ...summarizeFile(plan), needsIsolation, wanted }
+      ? { ...summarizeFile(plan), needsIsolation, wanted, digest: digestOfFile(project) }
       : null
+    const standings = added.map((service) => ({
+      service,
+      ...standingOfNewCopy(
+        this.found.placements.filter((each) => each.service === service && !each.own),
+        Math.floor(Date.now() / 1_000),
+      ),
+    }))
     const hooks = new ContainerHooks({
       plan,
       docker,
@@ -58,7 +67,7 @@ export class Session implements AsyncDisposable {
       services: [...here, ...selected],
       formerMacs: survey.formerMacs,
       async declare(declarations) {
-        await agent.assign({ project: project.name, file, ...declarations })
+        await agent.assign({ project: project.name, file, standings, ...declarations })
         reservation.release(declarations.add)
       },
     })
@@ -73,7 +82,13 @@ export class Session implements AsyncDisposable {
     const add = (file ? selected : []).filter((name) =>
       existing.some((each) => composeLabelOf(each, 'service') === name),
     )
-    await agent.assign({ project: project.name, file, add, ...hooks.existingDeclarations() })
+    await agent.assign({
+      project: project.name,
+      file,
+      add,
+      standings,
+      ...hooks.existingDeclarations(),
+    })
     reservation.release(add)
   }
 

@@ -13,26 +13,29 @@ import type {
   FeatureStateMachine,
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
-import { allLinesOfList } from '../../../core/lists/pages.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
 import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import {
   type ContainerKind,
+  composeListName,
   type DeclaredNetworksView,
   type MemberNameQuery,
   mayBeServiceBackend,
 } from '../../offers.ts'
 import { Directory, type Member, type Placement } from './directory.ts'
 import {
-  composeListName,
   formatMemberLines,
   isServiceLine,
   labelReaders,
   namesOnAllNetworks,
+  serviceWord,
 } from './list.ts'
 import {
   type AssignedProject,
@@ -52,6 +55,7 @@ import {
 } from './problems.ts'
 import { resolveForMember } from './resolve.ts'
 import { namesInDocker } from './search-domains.ts'
+import { SupersededCopies } from './superseded-copies.ts'
 
 interface LocalState {
   readonly projects: readonly AssignedProject[]
@@ -95,7 +99,9 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   readonly #base: Base
   readonly #list: PublishedContainerList
   readonly #directory: Directory
+  readonly #superseded: SupersededCopies
   readonly #compareTimer: Timer
+  supersededHere = ''
   #local: LocalState = {
     projects: [],
     reservations: [],
@@ -110,12 +116,13 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     this.#context = context
     this.#base = base
     this.#directory = new Directory(base)
+    this.#superseded = new SupersededCopies(this.#directory)
     this.#compareTimer = context.createTimer('compose', () => this.#compareWithOtherHosts())
     base.ipam.setReturnExpectation(({ mac }) => this.#local.declaredMacs.has(mac))
     this.#list = base.lists.openOwnList(composeListName)
     this.#serviceLines = allLinesOfList(this.#list.current).filter(isServiceLine)
     base.lists.subscribe(composeListName, ({ node, after }) => {
-      this.#directory.index.update(node, after)
+      this.#updateList(node, after)
       this.#announceChange()
     })
   }
@@ -123,6 +130,14 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind {
     const { containers, expectedWithoutDocker } = this.#local
     return containers ? expectationFor(this.startableMembers(lease)) : expectedWithoutDocker
+  }
+
+  isSuperseded(address: Address): boolean {
+    return this.#superseded.has(address)
+  }
+
+  fileDigestsOf(project: string): ReturnType<Directory['fileDigestsOf']> {
+    return this.#directory.fileDigestsOf(project)
   }
 
   /** True once the services of this host and of all others are known. */
@@ -135,6 +150,7 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     const { services } = this.#base.featureViews
     return resolveForMember(query, {
       directory: this.#directory,
+      isSuperseded: (address) => this.isSuperseded(address),
       services,
       siblings: project?.members ?? [],
     })
@@ -161,7 +177,14 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     for (const service of services)
       for (const address of this.#directory.nonMembersNamed({ project, name: service })) {
         const node = featureViews.names?.ownerOf(address)
-        const found = node && { node, service, state: 'unknown', hasData: false }
+        const found = node && {
+          node,
+          service,
+          state: 'unknown',
+          hasData: false,
+          rank: 0,
+          isJoint: false,
+        }
         if (found && (all.get(keyOf(found))?.state ?? 'plain') === 'plain')
           all.set(keyOf(found), found)
       }
@@ -199,10 +222,9 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
 
   /** Says why declared networks would protect nothing, and what helps. */
   whyUnprotected(): string | undefined {
-    const { featureViews, staged } = this.#base
-    const fix = 'run starling set isolate=projects on all hosts'
-    if (featureViews.isolate !== 'projects') return `this host does not isolate: ${fix}`
-    return staged.isWaiting('isolate') ? `not all hosts isolate yet: ${fix}` : undefined
+    return this.#base.featureViews.isolate
+      ? undefined
+      : 'isolate is off on this host: run starling set --unset isolate'
   }
 
   /** True if Docker's local aliases give the project's members the same answers as the agent. */
@@ -254,6 +276,7 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   }
 
   handleTopologyChange(): void {
+    this.#superseded.handleLivenessChange()
     this.#announceChange()
   }
 
@@ -270,9 +293,15 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
       ...fastFlatMap(containers, formatMemberLines),
     ])
     this.#list.publish(added.length > 0 ? 'normal' : 'low')
-    this.#directory.index.update(this.#context.config.self, this.#list.current)
+    this.#updateList(this.#context.config.self, this.#list.current)
     this.#reportProblems()
     this.#announceChange()
+  }
+
+  #updateList(node: NodeId, list: PagedList): void {
+    const { index } = this.#directory
+    this.#superseded.handleListChange(index.listOf(node), list)
+    index.update(node, list)
   }
 
   #localMembers(): Workload[] {
@@ -289,6 +318,12 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   }
 
   #announceChange(): void {
+    const supersededHere = this.#local.projects
+      .flatMap(({ name }) => this.#superseded.in(name).map((each) => ({ ...each, project: name })))
+      .flatMap((each) => (each.node === this.#context.config.self ? serviceWord(each) : []))
+      .join()
+    if (supersededHere !== this.supersededHere) this.#context.wake('leases')
+    this.supersededHere = supersededHere
     if (this.#local.projects.length === 0) return
     this.#context.emitToFeatures({ type: 'members-changed' })
     this.#compareTimer.dueIn(compareDelayMs)

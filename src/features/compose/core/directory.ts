@@ -7,7 +7,16 @@ import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
 import { splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { dataWord, fileWord, internalWord, labelledWord, nameWord, projectWord } from './list.ts'
+import type { Copy } from './copies.ts'
+import {
+  dataWord,
+  fileWord,
+  internalWord,
+  labelledWord,
+  nameWord,
+  parseStanding,
+  projectWord,
+} from './list.ts'
 
 export interface Member {
   readonly project: string
@@ -15,11 +24,9 @@ export interface Member {
   readonly addresses: readonly Address[]
 }
 
-export interface Placement {
+export interface Placement extends Copy {
   readonly node: NodeId
   readonly service: string
-  readonly state: string
-  readonly hasData: boolean
 }
 
 export interface PublishedFile {
@@ -62,16 +69,38 @@ export class Directory {
 
   placementsIn(project: string): Placement[] {
     const prefix = projectWord(project)
-    return [...this.#linesWith(prefix)].flatMap(({ node, words: [word = '', state = '', data] }) =>
-      word === fileWord(project)
-        ? []
-        : {
-            node,
-            service: word.slice(prefix.length),
-            state: this.#isHostGone(node) ? 'host-down' : state,
-            hasData: data === dataWord,
-          },
-    )
+    return [...this.#linesWith(prefix)].flatMap(({ node, words }) => {
+      const [word = '', state = '', data] = words
+      if (word === fileWord(project)) return []
+      return {
+        node,
+        service: word.slice(prefix.length),
+        state: this.#isHostGone(node) ? 'host-down' : state,
+        hasData: data === dataWord,
+        ...parseStanding(words),
+      }
+    })
+  }
+
+  memberAt(
+    address: Address,
+  ): { node: NodeId; project: string; isNamed(name: string): boolean } | undefined {
+    const owner = this.#base.featureViews.names?.ownerOf(address)
+    const line = [...this.#linesWith(address.text)].find(({ node }) => node === owner)
+    if (!line) return undefined
+    const [, project = '', ...names] = line.words
+    const isNamed = (name: string) =>
+      names.some((each) => each.endsWith(nameWord({ network: '', name })))
+    return { node: line.node, project, isNamed }
+  }
+
+  /** Lists the file of each host that has the project, also of those that are down. */
+  fileDigestsOf(project: string): { node: NodeId; digest: string; services: string[] }[] {
+    return Array.from(this.#linesWith(fileWord(project)), ({ node, words }) => ({
+      node,
+      digest: words.find((word) => word.startsWith('~'))?.slice(1) ?? '',
+      services: words[1]?.split(';') ?? [],
+    }))
   }
 
   /** Lists each version of a project's file once, without the hosts that are down. */

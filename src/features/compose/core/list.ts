@@ -2,12 +2,13 @@
  * The list in which a node publishes its Compose services, and the names of its members. A member is a container with
  * declared networks.
  *
- *     shop:db healthy data
- *     shop:* 1x3k9a=kq2m7c;9ze01b=77hd2e !shop_back
+ *     shop:db healthy data rank=1799000000 joint
+ *     shop:* 1x3k9a=kq2m7c;9ze01b=77hd2e !shop_back ~5be1c0
  *     10.48.0.2,fd00::2 shop !shop_back shop_back/db shop_back/shop-db-1 shop_back/4f1c0e6b2a9d
  *
- * - A service's line has its state, and `data` if no other host should have a copy.
- * - A file's line has a digest of each service's name and of its networks, and `!` for each internal network.
+ * - A service's line has its state, and `data` if no other host should have a copy. copies.ts explains the rest.
+ * - A file's line has a digest of each service's name and of its networks, `!` for each internal network, and
+ *   after `~` a digest of what the services run.
  * - A member's line has its addresses, its project, `!` for each internal network, and its names on each network.
  */
 
@@ -16,8 +17,7 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
-
-export const composeListName = 'compose'
+import type { Standing } from './copies.ts'
 
 const encode = (text: string): string => encodeURIComponent(text.toWellFormed())
 
@@ -30,6 +30,18 @@ export const projectWord = (project: string): string => `${encode(project)}:`
 export const fileWord = (project: string): string => `${projectWord(project)}*`
 
 export const dataWord = 'data'
+
+export const projectOfServiceLine = (line: string): string => line.slice(0, line.indexOf(':'))
+
+export const standingWords = ({ rank, isJoint }: Standing): string[] => [
+  `rank=${rank}`,
+  ...(isJoint ? ['joint'] : []),
+]
+
+export const parseStanding = (words: readonly string[]): Standing => ({
+  rank: Number(words.find((word) => /^rank=\d{1,12}$/.test(word))?.slice('rank='.length) ?? 0),
+  isJoint: words.includes('joint'),
+})
 
 /** The programs for which shared labels are supported. The keys of a program's labels begin with its name. */
 export const labelReaders = ['traefik', 'prometheus'] as const

@@ -2,7 +2,16 @@
 
 import { isConfined, type NetworkDeclaration } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerKind } from '../../offers.ts'
-import { dataWord, digestOf, fileWord, internalWord, labelledWord, serviceWord } from './list.ts'
+import type { Standing } from './copies.ts'
+import {
+  dataWord,
+  digestOf,
+  fileWord,
+  internalWord,
+  labelledWord,
+  serviceWord,
+  standingWords,
+} from './list.ts'
 
 /** From the least ready to the most. A service has the state of its least ready container. */
 const containerStates = [
@@ -41,8 +50,12 @@ export interface AssignedProject {
   readonly needsIsolation: boolean
   /** The services that a command has failed to create. The next `up` takes those that are still free. */
   readonly unfinished?: readonly string[]
+  /** How the services with data stand to their copies on other hosts. */
+  readonly standings?: readonly (Standing & { readonly service: string })[]
   /** Absent until a command of this version has read the file. */
   readonly file?: {
+    /** A digest of what the services run. */
+    readonly digest?: string
     readonly services: readonly FileService[]
     readonly internalNetworks: readonly string[]
   }
@@ -92,13 +105,24 @@ export function formatServiceLines(
       (file?.services ?? []).map((each) => [serviceWord({ project, service: each.name }), each]),
     ),
   )
+  const standings = new Map(
+    projects.flatMap(({ name: project, standings = [] }) =>
+      standings.map((each) => [
+        serviceWord({ project, service: each.service }),
+        standingWords(each),
+      ]),
+    ),
+  )
   const describe = (word: string): string => {
     const all = byService.get(word) ?? []
     const reachable = all.filter((container) => !isDetached(container, projects))
     const state = containerStates.find((each) => reachable.some((one) => one.state === each))
     const { hasData = false, isGlobal = false } = written.get(word) ?? {}
     const isSingle = !isGlobal && (hasData || all.some((each) => each.hasData))
-    return [state ?? 'stopped', ...(isSingle ? [dataWord] : [])].join(' ')
+    return [
+      state ?? 'stopped',
+      ...(isSingle ? [dataWord, ...(standings.get(word) ?? [])] : []),
+    ].join(' ')
   }
   const wordsOf = (project: string, services: readonly string[]) =>
     services.map((service) => serviceWord({ project, service }))
@@ -128,7 +152,11 @@ export function formatServiceLines(
 function formatFileLine({ name, file }: AssignedProject): string[] {
   if (!file?.services.length) return []
   const digests = file.services.map((each) => `${digestOf(each.name)}=${each.networks}`)
-  return [[fileWord(name), digests.join(';'), ...file.internalNetworks.map(internalWord)].join(' ')]
+  const words = [
+    ...file.internalNetworks.map(internalWord),
+    ...(file.digest ? [`~${file.digest}`] : []),
+  ]
+  return [[fileWord(name), digests.join(';'), ...words].join(' ')]
 }
 
 /** True if the container should be a member, but was created by plain Compose. */

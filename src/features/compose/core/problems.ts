@@ -4,6 +4,7 @@ import { declarationOf, isConfined } from '../../../core/addresses/declared-netw
 import type { Workload } from '../../../core/addresses/workload.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
+import { supersededAmong } from './copies.ts'
 import type { Directory } from './directory.ts'
 import { digestOf } from './list.ts'
 import {
@@ -72,13 +73,23 @@ export function findSeparateData(
   { name: project }: AssignedProject,
   { directory, self, nameOf }: ClusterSources,
 ): Problem[] {
-  const copies = directory
-    .placementsIn(project)
-    .filter(({ hasData, state }) => hasData && state !== 'host-down')
-  return [...Map.groupBy(copies, ({ service }) => service)].flatMap(([service, all]): Problem[] => {
-    if (all.length < 2 || !all.some(({ node }) => node === self)) return []
-    const nodes = all.map(({ node }) => nameOf(node)).sort()
-    return [{ code: 'compose-separate-data', project, service, nodes }]
+  const byService = Map.groupBy(directory.placementsIn(project), ({ service }) => service)
+  return [...byService].flatMap(([service, all]): Problem[] => {
+    const superseded = supersededAmong(all)
+    const serving = all.filter((each) => each.hasData && !superseded.includes(each))
+    const running = superseded.filter(({ state }) => state !== 'host-down')
+    if (running.length === 0 || ![...serving, ...running].some(({ node }) => node === self))
+      return []
+    const namesOf = (copies: typeof all) => copies.map(({ node }) => nameOf(node)).sort()
+    return [
+      {
+        code: 'compose-separate-data',
+        project,
+        service,
+        nodes: namesOf(running),
+        serving: namesOf(serving),
+      },
+    ]
   })
 }
 

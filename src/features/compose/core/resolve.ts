@@ -13,6 +13,7 @@ import { closingDomain, withoutSearchDomain } from './search-domains.ts'
 
 export interface NameSources {
   readonly directory: Directory
+  isSuperseded(address: Address): boolean
   readonly services: Pick<ServicesView, 'answerFor'> | undefined
   /** The services of the client's file, wherever and whether they run. */
   readonly siblings: readonly string[]
@@ -82,7 +83,7 @@ function searchNetworks(
 function searchNetwork(
   { name: network, isLocal, isFixed }: DeclaredNetwork,
   { name, client, docker, turn }: MemberNameQuery,
-  { directory, services }: NameSources,
+  { directory, services, isSuperseded }: NameSources,
 ): readonly Address[] | undefined {
   const ofDocker = docker?.containerAt(client.address.text)?.resolve(name, network) ?? []
   if (isLocal) return ofDocker.length > 0 ? ofDocker : undefined
@@ -103,5 +104,11 @@ function searchNetwork(
   }
   const local = isFixed ? ofDocker : ofDocker.filter((address) => !holderAt(address))
   const answered = local.map(holderAt)
-  return [...local, ...holders.flatMap((each) => (answered.includes(each) ? [] : each.addresses))]
+  const all = [
+    ...local,
+    ...holders.flatMap((each) => (answered.includes(each) ? [] : each.addresses)),
+  ]
+  return all.filter(
+    (address) => !isSuperseded(docker?.containerAt(address.text)?.leased ?? address),
+  )
 }

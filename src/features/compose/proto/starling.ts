@@ -28,6 +28,14 @@ export interface ComposeProjectResponse {
   readonly formerMacs: readonly FormerMacInfo[]
   readonly labelReadersElsewhere: readonly string[]
   readonly sharedPrefixes: readonly string[]
+  readonly files: readonly PublishedFileInfo[]
+  readonly knownServices: readonly string[]
+}
+
+export interface PublishedFileInfo {
+  readonly node: string
+  readonly digest: string
+  readonly services: readonly string[]
 }
 
 export interface FormerMacInfo {
@@ -44,6 +52,8 @@ export interface PlacementInfo {
   readonly node: string
   readonly hasData: boolean
   readonly agentDown: boolean
+  readonly rank: number
+  readonly isJoint: boolean
 }
 
 export interface AssignComposeRequest {
@@ -55,6 +65,13 @@ export interface AssignComposeRequest {
   readonly containers: readonly DeclaredContainerInfo[]
   readonly reservation: ReservationInfo | null
   readonly sweep: boolean
+  readonly standings: readonly StandingInfo[]
+}
+
+export interface StandingInfo {
+  readonly service: string
+  readonly rank: number
+  readonly isJoint: boolean
 }
 
 export interface ReservationInfo {
@@ -80,6 +97,7 @@ export interface ComposeFileInfo {
   readonly internalNetworks: readonly string[]
   readonly networks: readonly string[]
   readonly wanted: readonly string[]
+  readonly digest: string
 }
 
 export interface FileServiceInfo {

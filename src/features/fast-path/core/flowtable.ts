@@ -50,7 +50,7 @@ export function reasonToOffloadNothing(
   if (kernel.isPurged) return "starling's rules have been removed from this host"
   if (!isInterfaceNameUsableInRules(bridge)) return `no rule can name the bridge ${bridge}`
   if (own.uplink.name === bridge) return `the bridge ${bridge} also carries the LAN`
-  if (featureViews.isolate && !featureViews.enforcedPolicy?.())
+  if (featureViews.isIsolationIdle?.() === false && !featureViews.enforcedPolicy?.())
     return 'isolation is not in effect yet'
   return undefined
 }

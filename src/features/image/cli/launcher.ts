@@ -3,17 +3,15 @@
  * neither read the host's firewall nor write to the volumes.
  */
 
-import { readFile } from 'node:fs/promises'
 import { isConfinedBySelinux } from '../../../adapters/host/confinement.ts'
 import { hasListener, isNoListenerError, tryConnect } from '../../../api/socket.ts'
 import { CommandError, exitCode } from '../../../cli/session.ts'
 import { StepReporter } from '../../../cli/step-reporter.ts'
-import { extractOption } from '../../../config/flags.ts'
+import { readInvitation } from '../../../cli/up/read-invitation.ts'
 import { environmentVariablePrefix, invitationEnvVarName } from '../../../config/names.ts'
 import { socketPathFromEnvironment } from '../../../config/socket-path.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import { decodeText } from '../../../wire/files/text.ts'
 import { rootlessDockerMessage } from '../../docker/dockerd.ts'
 import {
   agentContainerName,
@@ -45,7 +43,7 @@ export async function launchSetup(
   const present: string[] = []
   for (const volume of all) if (await dockerd.hasVolume(volume)) present.push(volume)
   const volumes = command === 'up' && !steps.isDryRun ? all : present
-  const { words, variables } = await argumentsForSetup(args)
+  const { words, variables } = await argumentsForSetup(command, args)
   const code = await runSetup(dockerd, site, {
     command: ['starling', command, ...words],
     variables,
@@ -138,8 +136,9 @@ async function waitForEarlierSetup(dockerd: Dockerd): Promise<void> {
 /** A .env for the compose file has these variables, which an installation by `starling up` does without. */
 const ignoredVariables = /^STARLING_(IMAGE|NETNS_MODE|DOCKER_PLUGIN|DOCKER_SOCKET|CONFIG)$/
 
-/** Passes on the settings in the environment, and the invitation in a file that only this container has. */
+/** Passes on the settings in the environment. The invitation joins them, so that no process list shows it. */
 async function argumentsForSetup(
+  command: 'up' | 'down',
   args: readonly string[],
 ): Promise<{ words: readonly string[]; variables: SetupTask['variables'] }> {
   const settings = Object.entries(process.env).flatMap(([name, value = '']) =>
@@ -148,13 +147,12 @@ async function argumentsForSetup(
       : [],
   )
   const variables = Object.fromEntries(settings)
-  const { value: file, rest } = extractOption(args, '--join-file')
-  const isOnlyInvitation = file !== undefined && extractOption(rest, '--join').value === undefined
-  // `starling up` explains what is wrong if the flag stays.
-  const text = isOnlyInvitation && (await readFile(file).then(decodeText, () => undefined))
-  return text
-    ? { words: rest, variables: { ...variables, [invitationEnvVarName]: text } }
-    : { words: args, variables }
+  if (command === 'down') return { words: args, variables }
+  const { text, rest } = await readInvitation(args)
+  return {
+    words: rest,
+    variables: { ...variables, ...(text !== undefined && { [invitationEnvVarName]: text }) },
+  }
 }
 
 async function runSetup(dockerd: Dockerd, site: Site, task: SetupTask): Promise<number> {

@@ -14,6 +14,7 @@ import {
   type Refusal,
   type SharedContainer,
 } from './list.ts'
+import { digestOfHiddenKey } from './traefik-constraints.ts'
 
 export interface ListedContainer extends SharedContainer {
   readonly node: NodeId
@@ -95,8 +96,13 @@ export class Directory {
   /** This host's readers see only the prefixes that this host's operator has listed. */
   #read(node: NodeId, line: string): ListedContainer | undefined {
     const container = parseContainerLine(line)
-    const labels = container?.labels.filter(this.#deps.selects) ?? []
-    return container && labels.length > 0 ? { ...container, labels, node } : undefined
+    const { labels = [], others = [] } = Object.groupBy(container?.labels ?? [], (label) =>
+      this.#deps.selects(label) ? 'labels' : 'others',
+    )
+    const hidden = container?.hidden?.concat(
+      others.map(([key]) => digestOfHiddenKey(key, 'operator')),
+    )
+    return container && labels.length > 0 ? { ...container, labels, hidden, node } : undefined
   }
 }
 

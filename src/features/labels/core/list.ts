@@ -2,7 +2,7 @@
  * The list in which a node publishes its shared containers. With isolation, it also names its readers, which are the
  * containers that mount the socket, and each shared container that refuses a reader.
  *
- *     10.48.0.2,fd00::2 {"name":"shop-web-1","project":"shop","service":"web","labels":[["traefik.enable","true"]],"ports":["80/tcp"]}
+ *     10.48.0.2,fd00::2 {"name":"shop-web-1","project":"shop","service":"web","labels":[["traefik.enable","true"]],"hidden":["+1k3x9a"],"ports":["80/tcp"]}
  *     ~reader,10.48.0.3,edge-traefik-1,traefik
  *     ~refusal,shop-web-1,10.48.4.2,edge-traefik-1,traefik
  *
@@ -27,6 +27,8 @@ export interface SharedContainer {
   readonly project?: string | undefined
   readonly service?: string | undefined
   readonly labels: readonly Label[]
+  /** The digests of the keys of its other labels. */
+  readonly hidden?: readonly string[] | undefined
   readonly ports: readonly string[]
   readonly health?: string | undefined
 }
@@ -71,14 +73,19 @@ export function parseContainerLine(line: string): SharedContainer | undefined {
   const addresses = key.split(',', 2).flatMap((text) => parseAddressFast(text) ?? [])
   if (addresses.length === 0) return undefined
   try {
-    const { name, project, service, labels, ports, health } = JSON.parse(line.slice(key.length))
+    const { name, project, service, labels, hidden, ports, health } = JSON.parse(
+      line.slice(key.length),
+    )
     const isValid =
       isName(name) &&
       [project, service].every((each) => each === undefined || typeof each === 'string') &&
       labels.every(isLabel) &&
+      (hidden ?? []).every((each: unknown) => typeof each === 'string') &&
       ports.every(isPort) &&
       [undefined, 'starting', 'healthy', 'unhealthy'].includes(health)
-    return isValid ? { addresses, name, project, service, labels, ports, health } : undefined
+    return isValid
+      ? { addresses, name, project, service, labels, hidden, ports, health }
+      : undefined
   } catch {
     // The text is not JSON, or a field is not a list.
     return undefined

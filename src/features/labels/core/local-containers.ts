@@ -4,6 +4,7 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import { utf8LengthUpperBound } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
 import { formatContainerLine, isUnderPrefix, labelBytesMax, type SharedContainer } from './list.ts'
+import { digestOfHiddenKey, isForTraefik } from './traefik-constraints.ts'
 
 export interface LocalContainer extends SharedContainer {
   /** Undefined if the labels are too long. */
@@ -39,7 +40,17 @@ export function describeLocalContainer(
     leases.every((each) => !each.former)
   if (labels.length === 0 || !isServing) return undefined
   const addresses = leases.map(({ address }) => address)
-  const container = { addresses, name, project, service, labels, ports, health }
+  const { ownLabelKeys = [], otherLabelKeys = [], unsharedLabelKeys = [] } = workload
+  const dropped = sharedLabels.filter((label) => !labels.includes(label)).map(([key]) => key)
+  const hidden = isForTraefik({ labels })
+    ? [
+        ...[...ownLabelKeys, ...dropped].map((key) => digestOfHiddenKey(key, 'operator')),
+        ...[...otherLabelKeys, ...unsharedLabelKeys]
+          .filter((key) => !/^com\.docker\.compose\.(project|service)$/.test(key))
+          .map((key) => digestOfHiddenKey(key, 'other')),
+      ]
+    : []
+  const container = { addresses, name, project, service, labels, hidden, ports, health }
   const fits = utf8LengthUpperBound(JSON.stringify(labels)) <= labelBytesMax
   return { ...container, line: fits ? formatContainerLine(container) : undefined }
 }

@@ -5,6 +5,7 @@ import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
 import { asksForReader, type Reader, type Refusal, type SharedContainer } from './list.ts'
+import type { ConstrainedKeys } from './traefik-constraints.ts'
 
 /** A running container of this host that mounts the socket or its directory, or that has selected labels. */
 export interface DockerContainer {
@@ -15,6 +16,8 @@ export interface DockerContainer {
   /** `container`: it shares the network of another container. */
   readonly network: 'host' | 'container' | 'own'
   readonly addresses: readonly string[]
+  /** Set for a Traefik that reads the socket. */
+  readonly constrainedKeys?: ConstrainedKeys
 }
 
 /** Returns nothing if the container has no address in the cluster. */

@@ -10,10 +10,18 @@ import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
+import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { SharedLabelsView } from '../../offers.ts'
 import { CatchUp } from './catch-up.ts'
 import { Directory, type ListedContainer } from './directory.ts'
-import { formatReaderLine, formatRefusalLine, isUnderPrefix, labelListName } from './list.ts'
+import {
+  asksForReader,
+  formatReaderLine,
+  formatRefusalLine,
+  isUnderPrefix,
+  labelListName,
+  type SharedContainer,
+} from './list.ts'
 import {
   describeLocalContainer,
   findImageLabels,
@@ -28,11 +36,15 @@ import {
   findRefusals,
   findUnattached,
 } from './readers.ts'
+import { type ConstrainedKeys, isForTraefik, keysHiddenFromTraefik } from './traefik-constraints.ts'
 
 declare module '../../../core/vocabulary/event.ts' {
   interface FeatureEvents {
     /** The first of these events also means that Docker has described its running containers. */
-    labels: { readonly type: 'label-users-read'; readonly containers: readonly DockerContainer[] }
+    labels:
+      | { readonly type: 'label-users-read'; readonly containers: readonly DockerContainer[] }
+      /** Something that reads like Traefik follows the socket's events, and so may be one outside Docker. */
+      | { readonly type: 'label-followers-changed'; readonly hasAny: boolean }
   }
 }
 
@@ -51,7 +63,13 @@ declare module '../../../core/vocabulary/view.ts' {
 
 export type LabelsView = Pick<
   SharedLabels,
-  'prefixes' | 'selects' | 'containers' | 'isComplete' | 'nodesNotSharing'
+  | 'prefixes'
+  | 'selects'
+  | 'containers'
+  | 'isComplete'
+  | 'nodesNotSharing'
+  | 'constrainedKeys'
+  | 'mayTraefikServe'
 >
 
 /** A verdict on a reader rests on several lists and on the rules of isolation, which do not arrive together. */
@@ -71,6 +89,8 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   #local: readonly LocalContainer[] = []
   /** Undefined until Docker has answered. */
   #inDocker: readonly DockerContainer[] | undefined
+  #hasFollowers = false
+  constrainedKeys: ConstrainedKeys = 'unknown'
   #linesAboutReaders: readonly string[] = []
 
   constructor(context: AgentContext, base: Base, prefixes: readonly string[]) {
@@ -114,6 +134,10 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
       .sort()
   }
 
+  mayTraefikServe(container: SharedContainer): boolean {
+    return isForTraefik(container) && this.#keysHiddenBy(container).length === 0
+  }
+
   isUsedElsewhere(prefix: string): boolean {
     return this.containers.some(
       ({ node, labels }) =>
@@ -122,8 +146,17 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   }
 
   handle(event: FeatureEvent): void {
+    if (event.type === 'label-followers-changed') {
+      this.#hasFollowers = event.hasAny
+      this.#readerTimer.dueIn(readerCheckDelayMs)
+    }
     if (event.type !== 'label-users-read') return
     this.#inDocker = event.containers
+    const all = event.containers.flatMap(({ constrainedKeys }) =>
+      constrainedKeys ? [constrainedKeys] : [],
+    )
+    this.constrainedKeys =
+      all.length === 0 || all.includes('unknown') ? 'unknown' : [...new Set(all.flat())].sort()
     this.#announceChange()
   }
 
@@ -162,6 +195,21 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     )
   }
 
+  #keysHiddenBy(container: SharedContainer): string[] {
+    return keysHiddenFromTraefik(container, this.constrainedKeys, this.selects)
+  }
+
+  #findWithheld(): Problem[] {
+    const asking = (this.#hasFollowers ? this.containers : []).filter(({ labels }) =>
+      asksForReader(labels, 'traefik'),
+    )
+    const withheld = asking.filter((each) => this.#keysHiddenBy(each).length > 0)
+    if (withheld.length === 0) return []
+    const keys = [...new Set(withheld.flatMap((each) => this.#keysHiddenBy(each)))].sort()
+    const containers = [...new Set(withheld.map(({ name }) => name))].sort()
+    return [{ code: 'labels-withheld', containers, keys, prefixes: this.prefixes }]
+  }
+
   #publish(): void {
     const { added, removed } = this.#list.set([
       ...this.#local.flatMap(({ line }) => line ?? []),
@@ -190,7 +238,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     const { self } = this.#context.config
     const directory = this.#directory
     const local = this.#inDocker?.filter(({ mount }) => mount) ?? []
-    // Only a host that isolates can refuse a reader, and all hosts must agree on isolation.
+    // Any host may refuse a reader, unless the cluster does without isolation.
     const isolates = base.featureViews.isolate !== undefined && this.isComplete
     const own = isolates ? local.flatMap((each) => describeReader(each, this.prefixes, base)) : []
     const readers = isolates
@@ -214,6 +262,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
       },
       ...findUnattached(this.#inDocker ?? [], this.prefixes, base),
       ...findMistakes(local, base),
+      ...this.#findWithheld(),
       ...describeRefusals([...refusals, ...ofOwnReaders]),
     )
   }

@@ -102,7 +102,8 @@ class Names implements FeatureStateMachine, ContainerNamesView {
     for (const name of candidateNames(query)) {
       const ofService = query.services?.answerFor(name, turn)?.addresses ?? []
       const found = ofService.length > 0 ? [...ofService] : this.#findAddresses(name, turn)
-      if (found) return found
+      const { declaredNetworks } = this.#base.featureViews
+      if (found) return found.filter((address) => !declaredNetworks?.isSuperseded(address))
     }
     return []
   }

@@ -18,7 +18,7 @@ export function addCommands({ program, run }: CommandRegistrationContext): void 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate, staged }) => [
   [
     'isolate',
-    isolate
+    isolate && isolate !== 'declared'
       ? `${isolate}; ${staged.includes('isolate') ? 'not in effect yet' : 'starling policy lists the rules'}`
       : '',
   ],

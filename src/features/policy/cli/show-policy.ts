@@ -10,7 +10,7 @@ import type { ContainerPolicyInfo, IngressOrEgressInfo } from '../proto/starling
 export const showPolicy = (options: CommonOptions): Promise<number> =>
   callAndPrint(options, 'Policy', {}, ({ containers }) =>
     containers.length === 0
-      ? 'this host has no containers'
+      ? 'no container of this host is isolated'
       : containers.flatMap(formatContainerPolicy).join('\n'),
   )
 
@@ -64,7 +64,7 @@ export async function findContainer({
   const [first, second] = found
   if (!first) {
     const message = `no node or container is named ${name}: starling policy lists this host's containers`
-    return name.includes('/') && isolate !== 'policies'
+    return isolate === 'declared' || (name.includes('/') && isolate !== 'policies')
       ? undefined
       : { code: 'unknown-node', message }
   }

@@ -25,7 +25,7 @@ export function decideContainerStart(
   conntrackError: string | undefined,
 ): ContainerStartDecision {
   const { containers, containersInKernel, obstacle, source } = policy
-  if (policy.isStaged) return { isFinal: true }
+  if (policy.isIdle) return { isFinal: true }
   const hasLease = ({ leases }: LocalContainer): boolean =>
     leases.some(
       ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,

@@ -24,12 +24,13 @@ interface PolicyQuery extends ConnectionToEvaluate {
  */
 export function explainPolicy(view: PolicyView, question: PolicyQuery): TraceStep | undefined {
   const { direction, own, peer, port, isPeerThisHost } = question
-  const container = view.containers.find(({ addresses }) => includesAddress(addresses, own))
+  const container = (view.isIdle ? [] : view.containers).find(({ addresses }) =>
+    includesAddress(addresses, own),
+  )
   if (!container) return undefined
   const { name, addresses } = container
   const { rules, reason } = container[direction]
   const passes = (why: string) => makeTraceStep('policy', 'ok', why)
-  if (view.isStaged) return passes(`${name} is open until all hosts can isolate their projects`)
   if (!view.containersInKernel)
     return makeTraceStep(
       'policy',

@@ -1,10 +1,6 @@
 /** The reasons why a host cannot isolate containers, each with its fix. */
 
 export const enforcementObstacles = {
-  'no-netfilter': {
-    cause: 'the module br_netfilter is not loaded',
-    fix: 'run starling up; if you start the agent yourself, run modprobe br_netfilter as "Before you switch it on" in docs/guides/policy.md shows',
-  },
   'no-conntrack': {
     cause: 'it cannot end the old connections of an address',
     fix: 'run modprobe nf_conntrack_netlink',
@@ -27,7 +23,11 @@ export const enforcementObstacles = {
   },
   'lan-bridge': {
     cause: "the containers' bridge is this host's uplink",
-    fix: 'give starling a bridge of its own',
+    fix: 'give starling a bridge of its own, or do without isolation: starling set isolate=off',
+  },
+  'no-bridge': {
+    cause: 'the setting bridge is none',
+    fix: 'give starling a bridge of its own, or do without isolation: starling set isolate=off',
   },
 }
 

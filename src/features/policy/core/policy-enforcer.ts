@@ -16,22 +16,19 @@ import {
   type Prefix,
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
-import {
-  hasUnderlayChanged,
-  publishesContainerList,
-  recordUnlessTombstone,
-} from '../../../core/records/record.ts'
+import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { EnforcedPolicy } from '../../offers.ts'
 import type { AddressGroups } from './allowed/address-groups.ts'
 import { allowedPorts, type ContainerNetworkPolicy } from './allowed/network-policy.ts'
-import { memberListName } from './fields.ts'
+import { asksForProjects, memberListNames } from './fields.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
 import { AddressReuseGuard } from './placement/address-reuse-guard.ts'
 import { BridgePortMatcher } from './placement/bridge-port-matcher.ts'
@@ -40,7 +37,7 @@ import {
   type ObservedBridgeAndPorts,
 } from './placement/bridge-ports.ts'
 import { ContainerProblemReporter } from './placement/container-problem-reporter.ts'
-import { buildPolicyTable } from './rules/connection-rules.ts'
+import { buildPolicyTable, declaredOnlySetName } from './rules/connection-rules.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './rules/gateways.ts'
 import { postponeIsolation } from './rules/postponed-isolation.ts'
 import type { LocalContainer } from './rules/rule-inputs.ts'
@@ -77,6 +74,13 @@ declare module '../../../core/vocabulary/view.ts' {
 /** Where the rules come from: projects and labels, or Kubernetes. */
 export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyChange'> {
   readonly mode: 'projects' | 'policies'
+  /** The value of the setting `isolate`. */
+  readonly setting: 'declared' | 'projects' | 'policies'
+  readonly isolatesProjects?: boolean
+  /** False if no container of this host is isolated, or admitted by one that is. Valid after `computePolicies`. */
+  readonly needsRules: boolean
+  /** True if `computePolicies` must be called again, even for the same containers. */
+  readonly isOutdated?: boolean
   readonly groups: AddressGroups
   /**
    * True once enough policy data has loaded to generate firewall rules. Until then, the kernel keeps the rules from
@@ -117,9 +121,14 @@ export interface PolicyView {
    * a failed write.
    */
   readonly containersInKernel: readonly LocalContainer[] | undefined
-  /** True while this host waits for all hosts to be ready before it enforces network policy. */
-  readonly isStaged: boolean
-  readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
+  /** True while this host has nothing to isolate. It then has no rules. */
+  readonly isIdle: boolean
+  /** True if the bridge's ports must be read. Otherwise `containers` is empty. */
+  readonly needsPorts: boolean
+  readonly source: Pick<
+    PolicySource,
+    'setting' | 'isolatesProjects' | 'isKnown' | 'find' | 'admittedAt'
+  >
   /** Why this host cannot enforce network policy, or undefined if it can. */
   readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
   readonly gateways: readonly GatewayAndNodeAddress[]
@@ -129,8 +138,19 @@ export interface PolicyView {
 /** The minimum time between two nftables writes. Changes in between are batched into one transaction. */
 const minWriteIntervalMs = 20
 
+/**
+ * The rules outlast the last container that needs them. Other hosts must first learn that its address is free, and it
+ * may be about to start again.
+ */
+const idleAfterMs = 60_000
+
 const hasSecondaryAddresses = memoized((containers: readonly LocalContainer[]) =>
   containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
+)
+
+/** Only br_netfilter shows the rules what a container sends straight to a neighbour that routes for it. */
+const hasRouters = memoized((containers: readonly LocalContainer[]) =>
+  containers.some(({ routes }) => routes?.length),
 )
 
 export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
@@ -143,6 +163,10 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   readonly #problems: ContainerProblemReporter
   readonly #reuseGuard: AddressReuseGuard
   readonly #containersByTable = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
+  readonly #recheck: Timer
+  isIdle: boolean
+  /** Undefined while the rules are needed. */
+  #idleAt: Millis | undefined
   #enforced: EnforcedPolicy | undefined
   #links: ObservedBridgeAndPorts | undefined
   #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
@@ -162,18 +186,19 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
 
   constructor(context: AgentContext, base: Base, source: PolicySource) {
     const unready = () =>
-      source.isKnown
+      source.isKnown || this.isIdle
         ? undefined
         : 'network policy cannot write its rules yet: starling status says why'
     this.view = {
       policy: this,
-      isolate: source.mode,
+      isolate: source.setting,
+      isIsolationIdle: () => this.isIdle,
       unready,
       enforcedPolicy: () => this.#enforced,
       admittedPorts: (connection) => {
+        if (this.isIdle) return 'all'
         const server = this.containerAt(connection.server.text)
         source.updateGroups()
-        if (server && this.isStaged) return 'all'
         return server ? allowedPorts(server.ingress, connection) : []
       },
     }
@@ -181,7 +206,11 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     this.#base = base
     this.source = source
     const recheck = context.createTimer('policy', () => this.#scheduleReevaluation())
-    this.#reuseGuard = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
+    this.#recheck = recheck
+    this.#reuseGuard = new AddressReuseGuard(context, base, {
+      identityOf: (lease) => source.identityOf(lease),
+      isIdle: () => this.isIdle,
+    })
     this.#portMatcher = new BridgePortMatcher(this.#reuseGuard, recheck)
     this.#problems = new ContainerProblemReporter(context, this.#portMatcher, recheck)
     const resource = nftTableResource(context, policyTable, () => this.#desiredTable())
@@ -194,28 +223,32 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       },
       problem: () => undefined,
     })
+    const inKernel = base.tablesAtStart?.get(policyTable.name)
     base.staged.add({
       setting: 'isolate',
-      value: source.mode,
-      isInKernel: base.tablesAtStart?.has(policyTable.name) === true,
-      isShownBy: (record) => publishesContainerList(record, memberListName),
+      value: source.setting,
+      isInKernel: inKernel !== undefined && !inKernel.has(declaredOnlySetName),
+      isShownBy: asksForProjects,
       isReadyHere: () => this.#isReadyToEnforce,
-      isCompatibleWith: (record) => base.lists.hasDeliveredList(record, memberListName),
+      isCompatibleWith: (record) =>
+        asksForProjects(record) && base.lists.hasDeliveredList(record, memberListNames.projects),
       takeEffect: () => this.#scheduleReevaluation(),
     })
+    this.isIdle = !inKernel && !source.needsRules
   }
 
   get containers(): readonly LocalContainer[] {
     return this.#portMatcher.containers
   }
 
-  get isStaged(): boolean {
-    return this.#base.staged.isWaiting('isolate')
+  get needsPorts(): boolean {
+    return !this.isIdle || this.#base.staged.isWaiting('isolate')
   }
 
   get obstacle(): PolicyView['obstacle'] {
+    if (!this.needsPorts) return undefined
+    if (this.#context.config.bridge === '') return { why: 'no-bridge', error: '' }
     if (this.#isBridgeTheUplink) return { why: 'lan-bridge', error: '' }
-    if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
     if (this.#readError) return { why: 'unreadable', error: this.#readError }
     if (this.#links?.hasIpvs) return { why: 'ipvs', error: '' }
     const error = this.#conntrackModuleError
@@ -267,7 +300,10 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   }
 
   flush(): void {
-    if (this.#base.ipam.containers !== this.#evaluatedLeases) this.#evaluateContainers()
+    const isOutdated = this.source.isOutdated || (this.isIdle && this.source.needsRules)
+    if (isOutdated || this.#base.ipam.containers !== this.#evaluatedLeases)
+      this.#evaluateContainers()
+    else this.#updateIdleAt()
     this.#context.reportProblems('policy/source', ...this.source.problems())
   }
 
@@ -282,7 +318,12 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
         ipam.addLeaseDetails(attachment, address, { port })
     const attached = ipam.containers
     this.#evaluatedLeases = attached
-    portMatcher.update(attached, this.source.computePolicies(attached))
+    const isolations = this.source.computePolicies(attached)
+    this.#updateIdleAt()
+    this.isIdle = this.#idleAt !== undefined && (this.isIdle || this.#context.now >= this.#idleAt)
+    if (this.needsPorts) portMatcher.update(attached, isolations)
+    else this.#forgetPorts()
+    this.#reportObstacle()
     this.#problems.report({
       isKnown: this.source.isKnown,
       isEnforced: this.containersInKernel !== undefined,
@@ -291,12 +332,28 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     this.#context.wake('host')
   }
 
+  /** Unknown leases and lists may hide a need, so they keep the rules that exist. */
+  #updateIdleAt(): void {
+    const { ipam, lists } = this.#base
+    const isInDoubt = !this.isIdle && (ipam.isUnreadable || !lists.isInSync)
+    if (isInDoubt || this.source.needsRules) this.#idleAt = undefined
+    else this.#idleAt ??= this.#context.now + idleAfterMs
+    if (this.#idleAt !== undefined && !this.isIdle) this.#recheck.dueBy(this.#idleAt)
+  }
+
+  #forgetPorts(): void {
+    this.#links = undefined
+    this.#portMatcher.updatePorts([])
+    this.#portMatcher.update([], [])
+  }
+
   #scheduleReevaluation(): void {
     this.#evaluatedLeases = undefined
     this.#context.wake('leases')
   }
 
   #handleLinksRead(links: ObservedBridgeAndPorts): void {
+    if (!this.needsPorts) return
     this.#readError = undefined
     this.#needsBridgeNetfilter ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isDeepEqual(links, this.#links)) return
@@ -310,12 +367,13 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     const source = this.source
     this.#reuseGuard.recordFirstSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
-    if (this.#isPurged || this.#isBridgeTheUplink || this.isStaged) return undefined
-    if (this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
-    this.#needsBridgeNetfilter = false
-    // Install no rules while the bridge is `unfiltered`, meaning that its frames bypass br_netfilter. Our rules drop
-    // every frame that bypasses br_netfilter, so even allowed traffic would be blocked.
-    const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
+    if (!this.#wantsTable) return undefined
+    const usesNetfilter = source.setting !== 'declared' || hasRouters(this.containers)
+    if (usesNetfilter && this.#needsBridgeNetfilter) this.#base.kernel.enableBridgeFiltering()
+    this.#needsBridgeNetfilter &&= !usesNetfilter
+    this.#base.kernel.surveyBridgeTraffic()
+    // Wait for br_netfilter, so that running connections need not take the way through the host meanwhile.
+    const isReady = links && !(usesNetfilter && links.bridge === 'unfiltered' && links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
     source.updateGroups()
     const { containers } = this
@@ -338,7 +396,12 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     const trustedPorts = this.#portMatcher.otherPorts.flatMap(({ name, isVeth }) =>
       isVeth ? [] : name,
     )
+    const bridgeMac = links.bridge === 'filtered' && links.hasNetfilter ? undefined : links.mac
+    const isDeclaredOnly = source.isolatesProjects === false
     const inputs = [
+      bridgeMac,
+      isDeclaredOnly,
+      this.#base.kernel.subnets.map(({ text }) => text).join(),
       containers,
       source.groups.revision,
       uplink,
@@ -363,6 +426,8 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
       trustedPorts,
+      isDeclaredOnly,
+      detour: bridgeMac ? { bridgeMac, subnets: this.#base.kernel.subnets } : undefined,
       remoteSubnets: coversOtherNetworks ? this.#remoteSubnets() : [],
       serviceRanges: coversOtherNetworks ? reservedPrefixes : [],
     })
@@ -430,8 +495,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
    * leases would cut off all containers.
    */
   get #mayEnforce(): boolean {
-    const isWanted = !this.#isPurged && !this.#isBridgeTheUplink && !this.isStaged
-    return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
+    return this.#wantsTable && this.source.isKnown && !this.#base.ipam.isUnreadable
   }
 
   /**
@@ -446,11 +510,12 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
   }
 
-  get #isBridgeTheUplink(): boolean {
-    return this.#base.own.uplink.name === this.#context.config.bridge
+  get #wantsTable(): boolean {
+    const hasOwnBridge = this.#context.config.bridge !== '' && !this.#isBridgeTheUplink
+    return !this.isIdle && hasOwnBridge && !this.#base.kernel.isPurged
   }
 
-  get #isPurged(): boolean {
-    return this.#base.kernel.isPurged
+  get #isBridgeTheUplink(): boolean {
+    return this.#base.own.uplink.name === this.#context.config.bridge
   }
 }

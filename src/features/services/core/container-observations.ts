@@ -3,6 +3,7 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
+import type { DeclaredNetworksView } from '../../offers.ts'
 import type { ServiceListing } from './listing.ts'
 import { type ContainerCheckResults, createTcpReadinessCheck } from './local-service-containers.ts'
 
@@ -11,6 +12,8 @@ export interface ObservedBridgeState {
   /** The MAC addresses of containers that had a lease when the agent started but are not on the bridge. */
   readonly absent: readonly string[]
 }
+
+type Copies = Pick<DeclaredNetworksView, 'isSuperseded' | 'supersededHere'>
 
 export class ContainerObservations {
   /**
@@ -24,6 +27,8 @@ export class ContainerObservations {
    * The backend addresses that were ready before the agent restarted. Each counts as ready until it is checked again.
    */
   readonly #previouslyReady: readonly Address[]
+  #copies: Copies | undefined
+  #supersededHere = ''
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
   constructor(
@@ -48,8 +53,18 @@ export class ContainerObservations {
     this.checkResults = this.#createCheckResults()
   }
 
+  /** Returns true if other containers are superseded than before. */
+  updateCopies(copies: Copies | undefined): boolean {
+    if (!copies || copies.supersededHere === this.#supersededHere) return false
+    this.#copies = copies
+    this.#supersededHere = copies.supersededHere
+    this.checkResults = this.#createCheckResults()
+    return true
+  }
+
   #createCheckResults(): ContainerCheckResults {
     return {
+      isSuperseded: ({ address }) => this.#copies?.isSuperseded(address) ?? false,
       isPortOpen: (lease, port) =>
         this.#openPorts.get(createTcpReadinessCheck(lease, port).key) ??
         (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),

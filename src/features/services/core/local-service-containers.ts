@@ -42,12 +42,15 @@ export interface PoolAndIsolationSettings {
    * report.
    */
   readonly isPolicyEnabled: boolean
+  /** True if network policy finds the bridge port of every container, even while it isolates none. */
+  readonly awaitsPorts: boolean
 }
 
 export interface ContainerCheckResults {
   isPortOpen(lease: Lease, port: number): boolean
   /** True if the lease's container no longer exists, as happens after a power cut. */
   isAbandoned(lease: Lease): boolean
+  isSuperseded(lease: Lease): boolean
 }
 
 /** Two addresses of one container: the first on another network, the second on the starling network. */
@@ -179,12 +182,12 @@ export const createTcpReadinessCheck = (
 
 const otherAddressesOf = (
   leases: readonly Lease[],
-  { isPolicyEnabled }: PoolAndIsolationSettings,
+  { isPolicyEnabled, awaitsPorts }: PoolAndIsolationSettings,
 ): SecondaryAndPrimaryAddress[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // A container may also have addresses on other networks (`sideAddresses`). With network policy on, leave them out
     // until the container's anti-spoofing rules are in place.
-    (isPolicyEnabled && (former || !port) ? [] : (workload?.sideAddresses ?? []))
+    ((isPolicyEnabled && former) || (awaitsPorts && !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
       .map((otherAddress): SecondaryAndPrimaryAddress => [otherAddress, address]),
@@ -199,6 +202,7 @@ function whyUnready(
   checkResults: ContainerCheckResults,
 ): string | undefined {
   if (checkResults.isAbandoned(lease)) return 'ended'
+  if (checkResults.isSuperseded(lease)) return 'superseded'
   if (lease.workload?.state) return lease.workload.state
   if (isPolicyEnabled && lease.former) return 'reused'
   const isOpen = checkPort === 0 || checkResults.isPortOpen(lease, checkPort)

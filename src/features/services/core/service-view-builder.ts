@@ -26,6 +26,7 @@ const notReadyMessages = new Map([
   ['paused', 'it is paused'],
   ['stopping', 'it is stopping'],
   ['ended', 'it has ended'],
+  ['superseded', 'a copy on another host has replaced it'],
   ['reused', 'it waits until other hosts know that it has a reused address'],
   ['path-silent', 'packets from this host do not reach its host'],
   ['host-down', 'its host is down'],

@@ -67,7 +67,9 @@ interface LocalServices {
 }
 
 export const servicesFeatureFactory =
-  (facts: ObservedBridgeState & { readonly isolates: boolean }): FeatureStateMachineFactory =>
+  (
+    facts: ObservedBridgeState & { readonly isolate?: string | undefined },
+  ): FeatureStateMachineFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -121,7 +123,11 @@ class Services implements FeatureStateMachine {
     this.#context = context
     this.#base = base
     const pools = context.config.pools.map(({ prefix }) => prefix)
-    this.#ownContainers = new LocalServiceContainers({ pools, isPolicyEnabled: facts.isolates })
+    this.#ownContainers = new LocalServiceContainers({
+      pools,
+      isPolicyEnabled: facts.isolate !== undefined,
+      awaitsPorts: (facts.isolate ?? 'declared') !== 'declared',
+    })
     const ranges = new ServiceAddressRanges(context, base)
     const directory = new ServiceDirectory(ranges.isUsable)
     const list = base.lists.openOwnList(servicesListName)
@@ -213,7 +219,9 @@ class Services implements FeatureStateMachine {
   }
 
   flush(): void {
-    if (this.#base.ipam.containers !== this.#lastReview.leases) this.#scheduleReview('own')
+    const { ipam, featureViews } = this.#base
+    const hasOtherCopies = this.#observations.updateCopies(featureViews.declaredNetworks)
+    if (hasOtherCopies || ipam.containers !== this.#lastReview.leases) this.#scheduleReview('own')
     if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 

@@ -10,8 +10,10 @@ import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertNameResolvesQuickly } from '../../../runtimes/names.ts'
+import { assertOpenAsDocumented } from '../../../runtimes/open-by-default.ts'
 import {
   assertContainersConnectWithoutNat,
+  containerIpv4Address,
   prepareHostAsGuideDescribes,
   runOnBothMachines,
   seedAddressesInGuides,
@@ -28,10 +30,10 @@ const cni = (verb: string): string =>
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 
-const jobOf = (name: string, placement: string): string => `job "${name}" {
+const jobOf = (name: string, placement: string, network = ''): string => `job "${name}" {
   ${placement}
   group "${name}" {
-    ${readCodeBlockFromGuide('docs/guides/nomad.md', 'Connect jobs', 0, { '}': 'port "http" { to = 80 }\n}' })}
+    ${readCodeBlockFromGuide('docs/guides/nomad.md', 'Connect jobs', 0, { '}': `port "http" { to = 80 }\n${network}\n}` })}
     restart { delay = "1s" }
     task "${name}" {
       driver = "docker"
@@ -43,7 +45,7 @@ const jobOf = (name: string, placement: string): string => `job "${name}" {
 await acquireNomadLock()
 
 test('Nomad', (t) =>
-  withTwoMachines('nomad', { [starlingImage]: projectRoot }, async (pair, images) => {
+  withTwoMachines('nomad', { [starlingImage]: projectRoot }, async (pair, images, lab) => {
     const [h1, h2] = pair
     const start = readCodeBlockFromGuide(page, 'Start', 0, {
       IMAGE: starlingImage,
@@ -135,6 +137,22 @@ test('Nomad', (t) =>
           throw error
         })
       }
+    })
+
+    await t.test('is as closed as the threat model says', async () => {
+      const label = 'cni { args = { "starling.allow" = "nobody" } }'
+      await h1.write('/srv/vault.hcl', jobOf('vault', 'type = "system"', label))
+      await h1.sh('nomad job run -detach vault.hcl')
+      const vault = await containerIpv4Address(h1, inWeb.replace('web', 'vault'))
+      const call = `timeout 2 busybox wget -qO- http://${vault}/cgi-bin/who`
+      await eventually(h1, call)
+      await assertOpenAsDocumented('the Nomad job', {
+        address: h1.host.address,
+        stranger: await lab.addHost(),
+        container: await containerIpv4Address(h1, inWeb),
+        callGuarded: () => h1.succeeds(`${inWeb} ${call}`),
+      })
+      await h1.sh('nomad job stop -detach -purge vault')
     })
 
     await t.test('upgrades the agents', async () => {

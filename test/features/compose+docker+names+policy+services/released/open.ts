@@ -80,8 +80,8 @@ export function startCore(deps: Omit<CoreDeps, 'bootId'>, time: Date): TestHost 
     { ...config, snapshot, wallOffsetMs: time.getTime() - cluster.now },
   )
   if (host.agent.view().needsServices?.()) {
-    const isolates = host.agent.view().isolate !== undefined
-    const createStateMachine = servicesFeatureFactory({ mac: '', absent: [], isolates })
+    const { isolate } = host.agent.view()
+    const createStateMachine = servicesFeatureFactory({ mac: '', absent: [], isolate })
     host.push({ type: 'services-loaded', createStateMachine })
   }
   cluster.advance(config.timing.joinTimeoutMs + 2_000)

@@ -41,7 +41,7 @@ test('one Traefik serves the containers of all hosts', (t) =>
     if (released) await h2.sh('mv released.deb starling_*.deb')
     await h1.sh(importProxyImages)
     for (const host of hosts) await host.sh('docker tag stand-in nginx')
-    await formCluster(hosts, '--isolate')
+    await formCluster(hosts)
 
     const runGuideLine = (line: string) =>
       (line.startsWith('h1#') ? h1 : h2).sh(line.slice('h1# '.length))
@@ -258,6 +258,36 @@ test('one Traefik serves the containers of all hosts', (t) =>
         await h2.sh('docker compose --project-directory app down -t 0')
       },
     )
+
+    await t.test("Traefik serves nothing that it would refuse on Docker's socket", async () => {
+      const run = (name: string, flags: string) =>
+        h2.sh(`docker run -d --name ${name} --network starling --expose 80 ${flags} stand-in`)
+      await run('internal', `${labelFlags('internal')} -l zone=internal`)
+      await run('scraped', '-l prometheus.job=api')
+      await run('public', `${labelFlags('public')} -l owner=sales`)
+      const routed = async (name: string) => {
+        await using requests = await requestsFor(name, 82)
+        await until('Traefik answers', () => requests.answers.length > 0)
+        return requests.answers.some(({ text }) => !text.startsWith('404 '))
+      }
+      await h1.write(
+        '/root/traefik.yml',
+        "providers: { docker: { constraints: '!Label(`zone`, `internal`)' } }",
+      )
+      for (const [option, flags] of [
+        ['-v /root/traefik.yml:/etc/traefik/traefik.yml', ''],
+        ['', "'--providers.docker.constraints=!Label(`zone`, `internal`)'"],
+      ]) {
+        await h1.sh(
+          `docker run -d --name picky --network starling -p 82:80 -v ${socketMount} ${option} traefik:v3 ${flags}`,
+        )
+        await waitUntilServed('public', 82)
+        assert.deepEqual([await routed('internal'), await routed('scraped')], [false, false])
+        assert.match(await adviceFor(h1, 'labels-withheld'), /shareLabels=\S+,zone$/)
+        await h1.sh('docker rm -f picky')
+      }
+      await h2.sh('docker rm -f internal scraped public')
+    })
 
     await t.test('status names what is not shared, and readers that cannot work', async () => {
       await h2.sh(`docker import -c 'CMD sleep inf' -c 'LABEL traefik.enable=true' stand-in.tar labelled

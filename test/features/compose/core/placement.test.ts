@@ -12,7 +12,7 @@ import {
   yieldsTo,
 } from '../../../../src/features/compose/core/plan/placement.ts'
 import type { Dependency, Service } from '../../../../src/features/compose/core/plan/project.ts'
-import { deployWarnings } from '../../../../src/features/compose/core/plan/stack.ts'
+import { unknownConstraintsOf } from '../../../../src/features/compose/core/plan/stack.ts'
 import { describeWhereabouts } from '../../../../src/features/compose/core/plan/whereabouts.ts'
 import { planOf } from './plans.ts'
 
@@ -22,6 +22,8 @@ const placed = (service: string, state: string, own = false): ServicePlacement =
   own,
   node: own ? 'n1' : 'n2',
   nodeName: own ? 'h1' : 'h2',
+  rank: 0,
+  isJoint: false,
   hasData: false,
   agentDown: state === 'host-down',
 })
@@ -109,9 +111,7 @@ test("a stack file's constraints choose among the services, wherever they are no
     ...['here', 'notThere', 'all'].map((name) => placed(name, 'running')),
   ]
   assert.deepEqual(chosenOf(services, moved), ['here', 'all'])
-  assert.deepEqual(deployWarnings(planOf(services).project, Object.keys(services)), [
-    'the constraint node.role == manager has no effect without Swarm (notThere)',
-  ])
+  assert.deepEqual(unknownConstraintsOf(services.notThere), ['node.role == manager'])
 })
 
 test('of two hosts that take a service at once, exactly one yields', () => {

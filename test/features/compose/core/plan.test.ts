@@ -5,10 +5,11 @@ import { test } from 'node:test'
 import { parse } from 'yaml'
 import { fillHostsFile } from '../../../../src/features/compose/core/hosts-file.ts'
 import {
-  dockerWarnings,
   findMissingCompanion,
   findProtection,
-  warningsAbout,
+  findReroutedServices,
+  findSplitVolumes,
+  networkWarnings,
 } from '../../../../src/features/compose/core/plan/limits.ts'
 import { formatHosts, formatResolvConf } from '../../../../src/features/compose/core/plan/mounts.ts'
 import { planNetworks } from '../../../../src/features/compose/core/plan/networks.ts'
@@ -93,9 +94,18 @@ test('volumes, fixed addresses and namespaces are named only if they are split',
     job: { volumes, networks: { default: { ipv4_address: '10.9.0.5' } } },
     side: { networks: {}, network_mode: 'service:job' },
   })
-  assert.deepEqual(warningsAbout(plan, { here: ['web', 'job'], elsewhere: [] }), [])
-  const warnings = warningsAbout(plan, { here: ['web'], elsewhere: ['job'] })
-  assert.match(warnings.join('\n'), /^each host has its own uploads .*\n.*10\.9\.0\.5 of job.*$/)
+  const together = { here: ['web', 'job'], elsewhere: [] }
+  assert.deepEqual(
+    [networkWarnings(plan, together), findSplitVolumes(plan.project, together)],
+    [[], []],
+  )
+  const apart = { here: ['web'], elsewhere: ['job'] }
+  assert.match(networkWarnings(plan, apart).join('\n'), /^.*10\.9\.0\.5 of job.*$/)
+  assert.deepEqual(findSplitVolumes(plan.project, apart), [
+    { source: 'uploads', ours: ['web'], theirs: ['job'] },
+  ])
+  const onNfs = new Map([['uploads', { driver_opts: { type: 'nfs4' } }]])
+  assert.deepEqual(findSplitVolumes({ ...plan.project, volumes: onNfs }, apart), [])
   assert.equal(
     findMissingCompanion(plan.project, { names: ['side'], here: ['side'] })?.companion,
     'job',
@@ -166,21 +176,25 @@ test('a network with a subnet or a bridge of its own keeps the route, or the ope
     plan.networks.map(({ fate, keepsRoute = false }) => `${fate} ${keepsRoute}`),
     ['replaced false', 'kept true', 'kept true', 'replaced false'],
   )
-  const scope = { here: ['a', 'b'], isPrinted: false }
-  assert.deepEqual(dockerWarnings(plan, scope), [])
+  const scope = ['a', 'b']
+  assert.deepEqual(findReroutedServices(plan, scope), [])
   const old = planOf(services, networks, { dockerVersion: '20.10.24' })
-  assert.match(
-    dockerWarnings(old, scope).join('\n'),
-    /^the default route of a leads past the network fixed .*, then give the network a name that sorts before starling$/,
-  )
+  assert.deepEqual(findReroutedServices(old, scope), [
+    {
+      cause: 'the default route of a would lead past the network fixed and your rules for it',
+      fix: 'take the project down, and give the network a name that sorts before starling',
+    },
+  ])
   const isWarnedWith = (composeVersion: string) =>
-    dockerWarnings(planOf(services, networks, { composeVersion }), scope).length > 0
+    findReroutedServices(planOf(services, networks, { composeVersion }), scope).length > 0
   const versions = ['2.24.4', 'v2.33.0', '2.33.1', '2.40.1+ds1', '5.5.1', 'dev']
   assert.deepEqual(versions.filter(isWarnedWith), ['2.24.4', 'v2.33.0'])
   const gateways = ['10.48.0.1', 'fd00::1']
   const dualStack = planOf(services, networks, { dockerVersion: '20.10.24', gateways })
   assert.deepEqual(
-    dockerWarnings(dualStack, scope).map((text) => text.replace(/.* give the network /, '')),
+    findReroutedServices(dualStack, scope).map(({ fix }) =>
+      fix.replace(/.* give the network /, ''),
+    ),
     [
       'enable_ipv6 with an IPv6 subnet and a name that sorts before starling',
       'enable_ipv6 with an IPv6 subnet',

@@ -45,7 +45,6 @@ test('the commands of Compose across two hosts', (t) =>
             'cp db:/www /tmp/www',
             '-p shop restart db',
             'ps -q',
-            'logs',
           ],
         ]
         for (const words of commands) {
@@ -57,7 +56,8 @@ test('the commands of Compose across two hosts', (t) =>
             [words, plain.exitCode, plain.stdout],
           )
         }
-        assert.doesNotMatch(await shop.run(h1, 'restart web'), /starling:/)
+        for (const words of ['restart web', 'restart', 'logs', 'up -d'])
+          assert.doesNotMatch(await shop.run(h1, words), /starling:/, words)
         assert.equal(await shop.services(h2), 'db')
 
         await h1.sh('chmod 755 /root /root/shop; chmod 644 /root/shop/*')
@@ -79,19 +79,6 @@ test('the commands of Compose across two hosts', (t) =>
       },
     )
 
-    await t.test('however many notes there are, no command counts them as problems', async () => {
-      const db = { volumes: ['data:/data'] }
-      await using shop = await folder('notes').write({
-        services: { a: db, b: db, c: db, d: db },
-        volumes: { data: {} },
-      })
-      await onBoth((host) => shop.run(host, 'up -d a b c d'))
-      await onBoth((host) => eventually(host, 'starling status --json', /"d of the project notes/))
-      await eventually(h1, 'starling status --cluster')
-      assert.doesNotMatch(await h1.sh('starling doctor || true'), /more problem/)
-      assert.doesNotMatch(await h1.sh('starling up 2>&1'), /separate volumes/)
-    })
-
     await t.test('the same command on each host starts a stack file', async () => {
       const on = (...constraints: string[]) => ({ placement: { constraints } })
       const networks = ['mesh']
@@ -104,26 +91,17 @@ test('the commands of Compose across two hosts', (t) =>
           web: {
             networks,
             depends_on: ['db'],
-            deploy: { replicas: 2, ...on(`node.hostname!=${name2}`, 'node.role == worker') },
+            deploy: { replicas: 2, ...on(`node.hostname!=${name2}`) },
           },
           agent: { networks, volumes: ['/state'], deploy: { mode: 'global' } },
           anywhere: { networks },
         },
         networks: {
-          mesh: {
-            driver: 'overlay',
-            attachable: true,
-            name: 'mesh',
-            driver_opts: { encrypted: '' },
-          },
+          mesh: { driver: 'overlay', attachable: true, name: 'mesh' },
         },
       })
-      const [first, second] = await onBoth((host) => stack.run(host, 'up -d'))
-      assert.match(first, /the constraint node.role == worker has no effect without Swarm \(web\)/)
-      assert.match(
-        second,
-        /deploy.update_config has no effect.*encrypted of the network mesh has no effect/s,
-      )
+      const [, second] = await onBoth((host) => stack.run(host, 'up -d'))
+      assert.match(second, /deploy.update_config has no effect/)
       const placed = await onBoth((host) => stack.services(host))
       assert.deepEqual(
         placed.map((each) => each.replace('anywhere ', '')),
@@ -133,9 +111,9 @@ test('the commands of Compose across two hosts', (t) =>
       await eventually(h1, 'docker exec stack-web-2 wget -qO- db/cgi-bin/who')
       assert.doesNotMatch(
         (await onBoth((host) => stack.run(host, 'up -d'))).join(),
-        /separate volumes|Creat/,
+        /starling:|Creat/,
       )
-      assert.doesNotMatch(await h1.sh('starling status'), /separate volumes/)
+      assert.doesNotMatch(await h1.sh('starling status'), /separate data/)
     })
 
     await t.test('options that name services mean what they mean on one host', async () => {
@@ -150,7 +128,10 @@ test('the commands of Compose across two hosts', (t) =>
       })
       await shop.run(h2, 'create migrate worker')
       await shop.run(h1, 'create web')
-      await shop.run(h2, 'up --wait --scale web=3 --scale worker=2')
+      await assert.rejects(
+        shop.run(h2, 'up --wait --scale web=3 --scale worker=2'),
+        /no host has test/,
+      )
       assert.equal(await shop.services(h2), 'worker worker')
       await assert.rejects(
         shop.run(h2, 'up --exit-code-from web'),
@@ -186,7 +167,7 @@ test('the commands of Compose across two hosts', (t) =>
       await shop.run(h1, 'up -d')
       assert.equal(await shop.services(h1), 'api db')
       await shop.run(h1, 'down api')
-      await shop.run(h1, 'up -d')
+      await assert.rejects(shop.run(h1, 'up -d'), /no host has api/)
       assert.equal(await shop.services(h1), 'db')
     })
 
@@ -203,7 +184,7 @@ test('the commands of Compose across two hosts', (t) =>
         await eventually(h1, 'cd late; starling compose ps 2>&1', new RegExp(`db is on ${name2}`))
         await shop.run(h2, 'down db')
         await eventually(h1, 'cd late; starling compose ps 2>&1', /^(?!.*starling:)/s)
-        assert.match(await shop.run(h1, 'up -d'), /some services have no host/)
+        await assert.rejects(shop.run(h1, 'up -d'), /no host has db/)
         assert.equal(await shop.services(h1), 'web')
       },
     )

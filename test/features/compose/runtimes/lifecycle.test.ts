@@ -78,13 +78,12 @@ test('a project across two hosts', (t) =>
     )
     const assertDataStayed = () => h2.sh('docker exec shop-db-1 ls /data/row /anonymous/row')
 
-    await t.test('is refused without isolation, with the command that helps', async () => {
+    await t.test('is refused with isolate=off, with the command that helps', async () => {
+      await h1.sh('starling set isolate=off')
       const { exitCode, stderr } = await h1.tryScript('cd shop; starling compose up -d web')
       assert.equal(exitCode, 1)
       assert.equal(await h1.sh('docker ps -aq'), '')
-      await onBoth((each) =>
-        each.sh(/run (starling set \S+) on all hosts\n$/.exec(stderr)?.[1] ?? assert.fail(stderr)),
-      )
+      await h1.sh(/run (starling set .*)\n$/.exec(stderr)?.[1] ?? assert.fail(stderr))
       await onBoth((each) => eventually(each, 'cd shop; starling compose config'))
     })
 

@@ -22,7 +22,7 @@ const withoutProblem = (host: DockerHost, code: string) =>
 test('the second day of a project', (t) =>
   withLab('spread-second', async (lab) => {
     await using site = await ComposeLab.create(lab)
-    const { h1, h2, name1, name2, onBoth, folder } = await formHostPair(site, '--isolate')
+    const { h1, h2, name1, name2, onBoth, folder } = await formHostPair(site)
 
     await t.test('a service keeps its address, which nginx has resolved only once', async () => {
       const restart = 'always'
@@ -85,7 +85,7 @@ test('the second day of a project', (t) =>
           'COMPOSE_FILE=deploy/compose.yml\nDATA=/srv/db\nCOMPOSE_PROJECT_NAME=nested\n',
         )
         await host.sh('mkdir -p /srv/db; touch /srv/db/row')
-        await shop.run(host, 'up -d db')
+        await shop.run(host, 'up -d --yes db')
         await shop.exec(host, 'db', 'ls /data/row')
         assert.match(await host.sh('docker compose ls'), /\/root\/nested\/deploy\/compose.yml$/)
       })
@@ -104,42 +104,6 @@ test('the second day of a project', (t) =>
       )
       await shop.run(h1, '-f deploy/compose.yml --env-file .env up -d')
       await shop.exec(h1, 'db', 'ls /data/row')
-    })
-
-    await t.test('a second database needs consent, and stays in sight', async () => {
-      await using shop = await folder('data').write({
-        services: {
-          web: {},
-          db: { volumes: ['data:/data'] },
-          api: { depends_on: ['db'], profiles: ['api'] },
-        },
-        volumes: { data: {} },
-      })
-      await shop.run(h1, 'up -d --scale db=0')
-      await shop.run(h2, 'up -d db')
-      await eventually(h1, 'cd data; starling compose ps 2>&1', new RegExp(`db is on ${name2}`))
-      await shop.run(h1, 'up -d')
-      const declined = await shop.runInTerminal(h1, 'up -d db', 'n')
-      assert.match(
-        declined.stdout,
-        new RegExp(`db is on ${name2}.*Start it here too.*nothing was changed`, 's'),
-      )
-      assert.equal(declined.exitCode, 1)
-      assert.equal(await shop.services(h1, '-a'), 'web')
-      assert.equal((await shop.runInTerminal(h1, 'up -d db', 'y')).exitCode, 0)
-      assert.match(
-        await shop.run(h1, 'run --rm -T api true'),
-        new RegExp(`db is also on ${name2}, with separate volumes`),
-      )
-      const fix = /run (starling .* down db);/.exec(await adviceFor(h1, 'compose-separate-data'))
-      assert.match(await eventually(h2, 'starling status', /separate volumes/), /^OK .*note/s)
-      await eventually(h1, 'starling status --cluster')
-      await h1.sh(fix?.[1] ?? 'false')
-      await onBoth((host) => withoutProblem(host, 'compose-separate-data'))
-      assert.match(
-        await shop.run(h1, 'up -d db'),
-        new RegExp(`db is on ${name2}, and its data stays there`),
-      )
     })
 
     await t.test(
@@ -246,9 +210,9 @@ test('the second day of a project', (t) =>
           ['a', 'b'].map((service) => assert.rejects(callOutside(service), /timed out/)),
         )
         await h2.sh('nft delete table ip own')
-        assert.match(
-          await shop.run(h1, 'up -d a'),
-          /default route of a leads past the network fixed/,
+        await assert.rejects(
+          shop.run(h1, 'up -d a'),
+          /nothing was changed, because the default route of a would lead past the network fixed/,
         )
       },
     )
@@ -410,7 +374,7 @@ test('the second day of a project', (t) =>
         { services: { web: {}, db: { networks: ['back'] } }, networks },
         { hosts: [h2] },
       )
-      await Promise.all([shop.run(h1, 'up -d web'), shop.run(h2, 'up -d db')])
+      await Promise.all([shop.run(h1, 'up -d --yes web'), shop.run(h2, 'up -d --yes db')])
       await eventually(
         h1,
         'starling status --json || true',

@@ -130,7 +130,9 @@ async function rehearses(lab: Lab, member: LabHost): Promise<void> {
   assert.deepEqual(await written(copy), await written(host))
 
   const again = await rehearse(host)
-  assert.deepEqual([again.agentRuns, again.commands], [true, []])
+  // Every start writes its tables again.
+  const steps = again.commands.map((command) => command.split('\n')[1])
+  assert.deepEqual([again.agentRuns, steps], [true, ['flush table inet starling-forward']])
   assert.equal(again.subnets[0]?.held, true)
 }
 

@@ -40,6 +40,7 @@ test('hosts with only the image', (t) =>
     })
 
     await t.test('start with Compose 5 without /run/netns, also after a reboot', async () => {
+      await h1.write('/srv/.env', `STARLING_CLUSTER_KEY=${key}\n`)
       await h1.sh('docker compose up -d')
       await h1.reboot()
       await h1.sh('test ! -e /run/netns')
@@ -68,6 +69,14 @@ test('hosts with only the image', (t) =>
       assert.match(await h1.sh('docker exec starling cat /proc/mounts'), /netns\/later nsfs/)
       await h2.write('/srv/.env', `STARLING_SEED=${seed}\n`)
       await h2.sh('docker-compose up -d')
+      await eventually(
+        h2,
+        'docker logs starling 2>&1',
+        /anybody could join.*STARLING_ADMIT_ANYONE=true/,
+      )
+      await h2.sh(
+        'echo STARLING_ADMIT_ANYONE=true >> .env; docker-compose down; docker-compose up -d',
+      )
       const status = await eventually(h2, `${starling} status || true`, /cluster key|1 connected/)
       assert.match(status, /0 connected/)
       assert.match(await h1.sh(`${starling} status || true`), /0 other nodes/)
@@ -75,7 +84,7 @@ test('hosts with only the image', (t) =>
     })
 
     await t.test('connect containers, with Compose and without', async () => {
-      await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
+      await h2.sh(start(3, { '10.0.1.70': seed, '=KEY': `=${key}` }))
       await openFirewallAsStatusSays(h2, ['port-closed'])
       await eventually(h2, `${starling} status --wait`)
       await h1.sh(readCodeBlockFromGuide(page, 'Connect containers', 0))

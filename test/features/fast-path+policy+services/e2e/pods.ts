@@ -2,7 +2,7 @@
 
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
+import { FakeKubernetes, fakeKubernetesKey } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../../simulations/lab/lab.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
@@ -30,7 +30,13 @@ async function testPods(t: TestContext, lab: Lab): Promise<void> {
   await api.put('pods', [{ metadata, spec: { nodeName: node.name } }])
   await api.put('networkpolicies', [admitting('172.16.0.0/12')])
   await api.startAgent(['--fast-path', '--isolate', 'policies'])
-  await other.startAgent(['--fast-path', '--seed', node.address])
+  await other.startAgent([
+    '--fast-path',
+    '--seed',
+    node.address,
+    '--cluster-key',
+    fakeKubernetesKey,
+  ])
   await waitUntilReady(hosts)
   const pod = await startContainer(node, 'K8S_POD_NAMESPACE=shop;K8S_POD_NAME=db;K8S_POD_UID=db')
 

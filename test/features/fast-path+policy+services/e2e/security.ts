@@ -28,7 +28,7 @@ import { testFirewall } from './firewall.ts'
 test('hosts with the fast path', (t) =>
   withLab('fast-path-security', async (lab) => {
     await run(['modprobe', 'br_netfilter'])
-    const cluster = await startCluster(lab)
+    const cluster = await startCluster(lab, ['--allow-from', 'any'])
     await testFirewall(t, cluster)
     const connections = await connect(cluster.first, cluster.near)
     await restartAgents([cluster.first.host, cluster.near.host], isolatingFlags)

@@ -42,7 +42,7 @@ test("status warns while the host's own rules contain the table", () =>
     try {
       await machine.installStarling()
       await machine.write('/etc/nftables.conf', 'table inet starling-fast { # progname nft\n}\n')
-      await machine.startDaemon('starling', 'starling agent --fast-path')
+      await machine.startDaemon('starling', 'starling agent --fast-path --admit-anyone')
       await eventually(machine, 'starling status || true', /nftables.conf will not load/)
       await machine.write('/etc/nftables.conf', 'flush ruleset\n')
       await eventually(machine, 'starling status', /^OK /)

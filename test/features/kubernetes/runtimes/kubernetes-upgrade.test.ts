@@ -64,15 +64,10 @@ test('an installation keeps its nodes, subnets and key, and takes another key la
   await assertAllReachable(cluster)
   await kubectlApply(cluster, [webIngressPolicy(n1)])
 
-  // The restart for the key serves the new setting too.
-  const enforce = readCodeBlockFromGuide('docs/reference/policy.md', 'Kubernetes').replace(
-    /.*rollout restart.*/,
-    '',
-  )
   // The commands must replace a key that exists.
   await cluster.controlPlane.sh(guide('Settings', 1).replace(/.*delete pods.*/, ''))
   const firstKey = await storedKey()
-  await cluster.controlPlane.sh(`${enforce}\n${guide('Settings', 1)}`)
+  await cluster.controlPlane.sh(guide('Settings', 1))
   assert.notEqual(await storedKey(), firstKey)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)
   assert.deepEqual((await check()).slice(0, 2), before)

@@ -7,6 +7,7 @@ import { projectRoot } from '../../../project-root.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
+import { assertOpenAsDocumented } from '../../../runtimes/open-by-default.ts'
 import {
   assertAllReachable,
   assertNoPacketLoss,
@@ -17,7 +18,11 @@ import {
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
-import { assertNetworkPoliciesAreEnforced } from './kubernetes-policies.ts'
+import {
+  assertNetworkPoliciesAreEnforced,
+  kubectlApply,
+  webIngressPolicy,
+} from './kubernetes-policies.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
@@ -85,6 +90,24 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
 
   it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
     assertNetworkPoliciesAreEnforced(cluster, { server: n1, remote: n3 }))
+
+  it('is as open as the threat model says', async () => {
+    const stranger = await cluster.lab.addHost('stranger')
+    await cluster.lab.moveToLan(stranger, 1)
+    await kubectlApply(cluster, [webIngressPolicy(n1)])
+    await eventually(n1.machine, 'starling policy', /NetworkPolicy default\/server/)
+    const [guarded] = await podAddresses(cluster, n1)
+    const [container = ''] = await podAddresses(cluster, n2)
+    const call = `timeout 2 wget -qO- http://${guarded}/cgi-bin/who`
+    await assertOpenAsDocumented('Kubernetes', {
+      address: n2.address,
+      stranger,
+      container,
+      callGuarded: () => runInPod(cluster, n2, call).then(Boolean, () => false),
+    })
+    await cluster.kubectl('delete networkpolicies -l check=policy')
+    await eventually(n1.machine, 'starling policy', /^(?!.*isolated)/s)
+  })
 
   it('lets kube-proxy refuse a Service without Pods, although forwarding is opened', async () => {
     await cluster.kubectl('create service clusterip empty --tcp 80 --clusterip 10.96.9.9')

@@ -218,8 +218,8 @@ test('allowFrom says who else may call', (t) =>
       await assertCannotCall(ofDesktop, addressesOn(h3))
     })
 
-    await t.test('without the setting, a host without a firewall admits anybody', async () => {
-      await restart(() => '')
+    await t.test('with any, a host without a firewall admits anybody', async () => {
+      await restart(() => '--allow-from any')
       for (const to of [...addressesOn(h1), '10.99.0.2'])
         assert.match(await ofStranger.call(to), /</)
     })

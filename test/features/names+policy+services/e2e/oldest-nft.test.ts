@@ -47,7 +47,7 @@ const featuresThatNeedBridge = '--dns --dns-resolver none --isolate projects'
 const optionsByHost = new Map([
   ['h1', featuresThatNeedBridge],
   ['h2', `${featuresThatNeedBridge} --bridge operator0`],
-  ['bare', '--bridge none'],
+  ['bare', '--bridge none --isolate off'],
 ])
 const many = { count: 40 }
 

@@ -73,6 +73,11 @@ for (const { path, device, farLan, flags } of paths)
 
     const stops = [await near.startPinging(far), await far.startPinging(near)]
     await upgrade(first, optionsOf(first), hosts)
+    if (path === 'direct') {
+      // The upgraded host has new defaults, which must not worry the other one.
+      await sleep(warningDelayMs)
+      for (const host of hosts) assert.deepEqual([...(await fetchProblems(host))], [], host.name)
+    }
     await assertSendsNoTexts(second, released)
     await upgrade(second, optionsOf(second), hosts, 'SIGKILL')
     for (const { sent, received } of await Promise.all(stops.map((stop) => stop())))

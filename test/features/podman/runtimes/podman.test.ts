@@ -21,6 +21,7 @@ import { configurePodman } from '../../../runtimes/podman.ts'
 
 const page = 'docs/guides/podman.md'
 const pools = '--pool 172.16.0.0/12,fd00:10::/40'
+const key = 'c5'.repeat(32)
 const exec = 'podman exec web'
 const run = 'podman run --network starling'
 const named = { IMAGE: `--name web ${webImage}` }
@@ -38,13 +39,14 @@ test('podman', (t) =>
         IMAGE: `-d ${named.IMAGE}`,
       },
     ).split('\n')
-    const startAgent = async (): Promise<void> => {
-      await h1.startDaemon('agent', agent ?? '')
+    const startAgent = async (flags = ''): Promise<void> => {
+      await h1.startDaemon('agent', `${agent} ${flags}`)
       await eventually(h1, 'starling status --wait')
     }
     await runOnBothMachines(pair, (each) => configurePodman(each, images))
     await startDockerd(h1, images)
     await h1.installStarling()
+    await h1.sh(`echo ${key} | install -D -m 600 /dev/stdin /etc/starling/cluster.key`)
     await startAgent()
 
     await t.test('gets its network from one command, which is safe to repeat', async () => {
@@ -57,7 +59,11 @@ test('podman', (t) =>
     await t.test('needs only the image', async () => {
       await prepareHostAsGuideDescribes(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
-      const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
+      const words = {
+        'docker run': 'podman run',
+        '10.0.1.70': `${seed} ${pools}`,
+        '=KEY': `=${key}`,
+      }
       await h2.sh(
         readCodeBlockFromGuide('docs/reference/container.md', 'Start the agent', 3, words),
       )
@@ -108,18 +114,24 @@ test('podman', (t) =>
       )
     })
 
-    await t.test('serves a service although its database was locked at the start', async () => {
-      const plugin = await h1.sh('ls /usr/local/libexec/netavark/*')
-      const moved = `/opt/${basename(plugin)}`
-      await h1.sh(`mv ${plugin} ${moved}`)
-      await h1.write(plugin, whileLocked(moved), 0o755)
-      await h1.sh(`${run} -d --name api --label starling.address=auto ${webImage}
+    await t.test(
+      'starts no container while its database is locked, unless isolate is off',
+      async () => {
+        const plugin = await h1.sh('ls /usr/local/libexec/netavark/*')
+        const moved = `/opt/${basename(plugin)}`
+        await h1.sh(`mv ${plugin} ${moved}`)
+        await h1.write(plugin, whileLocked(moved), 0o755)
+        await fails(h1, `${run} --rm ${webImage} true`, /cannot read the container's labels/)
+        await h1.stopDaemon('agent')
+        await startAgent('--isolate off')
+        await h1.sh(`${run} -d --name api --label starling.address=auto ${webImage}
         mv ${moved} ${plugin}`)
-      const shown = await eventually(h1, 'starling services api', /\n {2}ready/)
-      await observedSourceAddress(h1, { exec, target: shown.split(/\s+/)[1] ?? '' })
-      await h1.sh('podman rm -f --time 0 api')
-      await eventually(h1, 'starling services api --forget')
-    })
+        const shown = await eventually(h1, 'starling services api', /\n {2}ready/)
+        await observedSourceAddress(h1, { exec, target: shown.split(/\s+/)[1] ?? '' })
+        await h1.sh('podman rm -f --time 0 api')
+        await eventually(h1, 'starling services api --forget')
+      },
+    )
 
     await t.test('says what is missing or in the way', async () => {
       await fails(h1, `${run} --rm -p 2000-2399:2000-2399 ${webImage} true`, /at most 100 ports/)

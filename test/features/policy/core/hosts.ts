@@ -5,7 +5,7 @@ import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addres
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/allowed/network-policy.ts'
-import { createStateMachine } from '../../../../src/features/policy/core/identities/projects/project-policy-source.ts'
+import { stateMachineFor } from '../../../../src/features/policy/core/identities/projects/project-policy-source.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/rules/rule-inputs.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
@@ -25,7 +25,7 @@ import { fakeBridgeAndPortsEvent } from '../fake-bridge.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const hostOptionsWithPolicyFeature = {
-  stateMachines: [createStateMachine],
+  stateMachines: [stateMachineFor('projects')],
   featureTables: [policyTable],
 }
 

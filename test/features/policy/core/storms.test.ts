@@ -88,7 +88,7 @@ class IsolationRollout implements FaultStormHooks {
   #check(host: SimulatedHost, members: readonly Address[]): void {
     const cluster = this.#cluster
     const { policy } = host.agent?.view() ?? {}
-    const isEnforcing = policy !== undefined && !policy.isStaged
+    const isEnforcing = policy !== undefined && policy.source.isolatesProjects === true
     cluster.expect(isEnforcing || !this.#enforcing.has(host), 'it fell back', host.name)
     if (isEnforcing) this.#enforcing.add(host)
     for (const { ingress, addresses, identity } of policy?.containersInKernel ?? []) {

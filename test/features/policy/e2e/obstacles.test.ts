@@ -9,7 +9,6 @@ import { fetchLeases, fetchProblems, until, waitUntilReady, withLab } from '../.
 import { CniRuntimeForPolicyTests } from './containers.ts'
 
 const hidden = {
-  'the module br_netfilter is not loaded': 'mount -t tmpfs none /proc/sys/net/bridge',
   'nft is not installed': 'mount -t tmpfs none /usr/sbin',
 }
 
@@ -26,7 +25,7 @@ test('obstacles', (t) =>
         await writeFile(wrapper, `#!/bin/sh\n${hide} && exec '${executable}' "$@"\n`, {
           mode: 0o755,
         })
-        await host.startAgent(options, wrapper)
+        await host.startAgent([...options, '--allow-from', 'any'], wrapper)
         await waitUntilReady([host])
         assert.match(await problem('policy-unenforced'), new RegExp(cause))
         const runtime = await CniRuntimeForPolicyTests.installOn(host)

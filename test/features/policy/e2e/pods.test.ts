@@ -35,6 +35,7 @@ test('Pods', (t) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const web = await run('web')
     const db = await run('db')
+    const other = await run('other')
     const problem = (code: string) => until(code, async () => (await fetchProblems(host)).get(code))
     const restart = async () => {
       await host.stopAgent()
@@ -46,13 +47,9 @@ test('Pods', (t) =>
     const readiness = () =>
       runShellCommand(host, 'busybox wget -qO- http://127.0.0.1:7872/readyz 2>&1 || true')
 
-    await t.test(
-      'of an earlier installation stay open, and status names the policies',
-      async () => {
-        assert.match(await problem('policies-ignored'), /shop\/db/)
-        await assertOpenPorts(web, db, 'all')
-      },
-    )
+    await t.test('are isolated without any setting', async () => {
+      await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(other, db, 'none')])
+    })
 
     await t.test(
       'do not start while a kind is not listed, and the agent is not ready',
@@ -72,8 +69,6 @@ test('Pods', (t) =>
       },
     )
 
-    const other = await run('other')
-
     await t.test('are isolated from the start, and explained by their names', async () => {
       await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(other, db, 'none')])
       await api.put(
@@ -87,7 +82,6 @@ test('Pods', (t) =>
         const { stdout } = await host.cli('explain', 'shop/web', 'db', '--port', '5432')
         assert.match(stdout, /ok +NetworkPolicy shop\/db lets shop\/db admit/)
       })
-      assert.equal((await fetchProblems(host)).get('policies-ignored'), undefined)
     })
 
     await t.test('lose their connections with the permission', async () => {

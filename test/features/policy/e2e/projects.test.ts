@@ -44,7 +44,7 @@ test('projects', (t) =>
       'debug',
     ]
     const options = [...plain, '--isolate', 'projects']
-    await h1.startAgent(plain)
+    await h1.startAgent([...plain, '--isolate', 'off'])
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
     const near = await CniRuntimeForPolicyTests.installOn(h1)
@@ -386,7 +386,7 @@ test('projects', (t) =>
     })
 
     await t.test('leave nothing behind when they are switched off', async () => {
-      await restart(plain)
+      await restart([...plain, '--isolate', 'off'])
       await eventually(async () =>
         assert.doesNotMatch(
           await runShellCommand(h1, 'nft list ruleset; ip -d link show starling0'),

@@ -20,7 +20,10 @@ for (const [name, bridge, removal] of [
       const machine = await IsolatedMachine.bootOn(await lab.addHost())
       try {
         await machine.installStarling()
-        await machine.startDaemon('agent', `starling agent --isolate projects --bridge ${bridge}`)
+        await machine.startDaemon(
+          'agent',
+          `starling agent --admit-anyone --isolate projects --bridge ${bridge}`,
+        )
         await eventually(machine, 'starling status --wait')
         assert.match(await machine.sh(state), /bridge starling-policy.*nf_call_iptables 1/s)
         await machine.stopDaemon('agent', 'SIGKILL')

@@ -18,7 +18,6 @@ import { nodesInIdOrder, parseAddressOrThrow } from '../../../core/fixtures.ts'
 export const createStateMachine = servicesFeatureFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
-  isolates: false,
 })
 export const hostOptionsWithServicesFeature = {
   stateMachines: [createStateMachine],

@@ -173,7 +173,7 @@ test('a service', (t) =>
       await h1.stopAgent('SIGKILL')
       assert.equal(await web.peer.respondingServers(four, many), 'a c')
       const own = ['--name', 'h1', '--state-dir', join(h1.directory, 'state')]
-      const dry = ['agent', '--dry-run', '--seed', '10.1.0.72']
+      const dry = ['agent', '--admit-anyone', '--dry-run', '--seed', '10.1.0.72']
       const { stdout } = await h1.cliInNamespace(...dry, ...own, ...options)
       assert.match(stdout, /The cluster answered/)
       assert.doesNotMatch(stdout, /route del 172\.31|delete table/)
@@ -240,8 +240,8 @@ test('a service', (t) =>
         [
           'x.shop',
           'starling.adress=auto',
-          'service-label-wrong',
-          /x.shop is in no service, because its label starling.adress is unknown/,
+          'label-wrong',
+          /x.shop stays closed, because its label starling.adress is unknown/,
         ],
       ] as const) {
         const other = await startServiceContainer(h3, { name: 'db', service, labels })

@@ -21,7 +21,7 @@ test('the advice to forget a service can be pasted, whatever its name', () =>
 test("the manual's command removes all rules of a stopped agent, which restores them at its start", () =>
   withService('services-rules-only', async (machine) => {
     const command = readCodeBlockFromGuide('docs/reference/firewall.md', 'How long the rules stay')
-    const agent = 'starling agent --masquerade --open-forward'
+    const agent = 'starling agent --masquerade --open-forward --admit-anyone'
     await machine.stopDaemon('agent', 'SIGKILL')
     await machine.sh('iptables -P FORWARD DROP')
     await machine.startDaemon('agent', agent)
@@ -61,7 +61,7 @@ function withService(
     const machine = await IsolatedMachine.bootOn(await lab.addHost())
     try {
       await machine.installStarling()
-      await machine.startDaemon('agent', 'starling agent')
+      await machine.startDaemon('agent', 'starling agent --admit-anyone')
       await eventually(machine, 'starling status --wait')
       await machine.sh(
         `starling cni install --bin-dir /opt/cni/bin; ip netns add c; CNI_COMMAND=ADD ${call}`,

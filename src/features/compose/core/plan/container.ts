@@ -1,13 +1,14 @@
 /** Adds the settings for which Compose has no key to the definition of a member's container, in Docker's API. */
 
 import {
+  isInternalOnly,
   localAliasDomain,
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../../core/addresses/declared-networks.ts'
 import { linkToTheAgent, localAliasesOf, localLinksOf, namesForTheAgent } from './local-aliases.ts'
 import { type MountedFile, mountTargets } from './mounts.ts'
-import { type Plan, type PlannedMember, wayOutOf } from './networks.ts'
+import { hostBindingOf, type Plan, type PlannedMember, wayOutOf } from './networks.ts'
 import { resolversOf } from './override.ts'
 
 export interface Endpoint {
@@ -25,6 +26,9 @@ export interface ContainerDefinition {
     readonly Binds?: readonly string[] | null
     readonly Mounts?: readonly { readonly Target: string }[] | null
     readonly Dns?: readonly string[]
+    readonly PortBindings?: Readonly<
+      Record<string, readonly { readonly HostIp?: string }[] | null>
+    > | null
   }
   readonly NetworkingConfig?: {
     readonly EndpointsConfig?: Readonly<Record<string, Endpoint>> | null
@@ -68,6 +72,7 @@ export function completeDefinition(
       ...HostConfig,
       Binds: [...(HostConfig.Binds ?? []), ...binds],
       Dns: resolversOf(plan, member),
+      ...(HostConfig.PortBindings && { PortBindings: bindPorts(member, HostConfig.PortBindings) }),
     },
     NetworkingConfig: {
       EndpointsConfig: Object.fromEntries(
@@ -78,6 +83,20 @@ export function completeDefinition(
       ),
     },
   }
+}
+
+type PortBindings = NonNullable<ContainerDefinition['HostConfig']['PortBindings']>
+
+/** The override has done this for the file's ports, but `run --publish` brings its own. */
+function bindPorts(member: PlannedMember, ports: PortBindings): PortBindings {
+  if (isInternalOnly(member.declaration)) return {}
+  const address = hostBindingOf(member) ?? ''
+  return Object.fromEntries(
+    Object.entries(ports).map(([port, bindings]) => [
+      port,
+      bindings?.map((each) => ({ ...each, HostIp: each.HostIp || address })) ?? null,
+    ]),
+  )
 }
 
 export function completeEndpoint(

@@ -13,6 +13,7 @@ import {
   wayOutOf,
 } from './networks.ts'
 import { companionsOf, type Project } from './project.ts'
+import { isGlobal } from './stack.ts'
 
 export type Split = Record<'here' | 'elsewhere', readonly string[]>
 
@@ -45,11 +46,6 @@ export function findMissingCompanion(
     .find(({ companion }) => !here.includes(companion))
 }
 
-export const warningsAbout = (plan: Plan, split: Split): string[] => [
-  ...sharedVolumeWarnings(plan.project, split),
-  ...networkWarnings(plan, split),
-]
-
 /** True if data outlasts `down --volumes`. */
 export const hasLastingData = ({ services, volumes }: Project): boolean =>
   [...(volumes?.values() ?? [])].some((each) => 'external' in each || 'driver_opts' in each) ||
@@ -59,13 +55,13 @@ export const hasLastingData = ({ services, volumes }: Project): boolean =>
     ),
   )
 
-/** Finds what an earlier Docker cannot be told, nor any Docker through a printed file. */
-export function dockerWarnings(
+/** Finds the services that would get past the operator's rules, because an earlier Docker or a printed file moves their default route. */
+export function findReroutedServices(
   { members, host }: Plan,
-  { here, isPrinted }: { readonly here: readonly string[]; readonly isPrinted: boolean },
-): string[] {
-  const local = members.filter(({ name }) => here.includes(name))
-  const major = dockerMajorOf(host)
+  names: readonly string[],
+  { isPrinted = false } = {},
+): Record<'cause' | 'fix', string>[] {
+  const local = members.filter(({ name }) => names.includes(name))
   const remedies = {
     ipv6: 'enable_ipv6 with an IPv6 subnet',
     name: `a name that sorts before ${host.network}`,
@@ -79,49 +75,55 @@ export function dockerWarnings(
       return network && remedy ? { name: member.name, key: network.key, remedy } : []
     },
   )
-  const unrecognized = local.filter((member) => major < 25 && isPrimaryNetworkLocal(member, host))
-  return [
-    ...Array.from(
-      Map.groupBy(rerouted, ({ key }) => key),
-      ([key, all]) =>
-        `the default route of ${formatShortList(all.map(({ name }) => name))} leads past the network ${key} and your rules for it: take the project down, then give the network ${all[0]?.remedy}`,
-    ),
-    ...unrecognized.map(
+  return Array.from(
+    Map.groupBy(rerouted, ({ key }) => key),
+    ([key, all]) => ({
+      cause: `the default route of ${formatShortList(all.map(({ name }) => name))} would lead past the network ${key} and your rules for it`,
+      fix: `take the project down, and give the network ${all[0]?.remedy}`,
+    }),
+  )
+}
+
+export const macAddressWarnings = ({ members, host }: Plan, names: readonly string[]): string[] =>
+  members
+    .filter((member) => names.includes(member.name))
+    .filter((member) => dockerMajorOf(host) < 25 && isPrimaryNetworkLocal(member, host))
+    .map(
       ({ name }) =>
         `other hosts see ${name} at a new address after each start, because its mac_address takes the only one that Docker ${host.dockerVersion} can fix`,
-    ),
-  ]
-}
-
-function sharedVolumeWarnings({ services }: Project, { here, elsewhere }: Split): string[] {
-  const mounts = [...services].flatMap(([service, { volumes = [] }]) =>
-    volumes.flatMap(({ source, read_only }) =>
-      source && !isHostPath(source) ? { service, source, read_only } : [],
-    ),
-  )
-  const shared = [...Map.groupBy(mounts, ({ source }) => source)].flatMap(([source, all]) => {
-    const [ours = [], theirs = []] = [here, elsewhere].map((names) =>
-      [...new Set(all.map(({ service }) => service))].filter((name) => names.includes(name)),
     )
-    // The copies of one service get a warning of their own.
-    const isShared =
-      ours.some((one) => theirs.some((other) => other !== one)) &&
-      all.some(({ read_only }) => !read_only)
-    return isShared
-      ? {
-          source,
-          users: `${formatShortList(ours)} here, and by ${formatShortList(theirs)} elsewhere`,
-        }
-      : []
-  })
-  return Array.from(
-    Map.groupBy(shared, ({ users }) => users),
-    ([users, all]) =>
-      `each host has its own ${all.map(({ source }) => source).join(', ')} (mounted by ${users}): if that is a shared volume, run them on one host`,
+
+/** Finds the volumes and folders that some service writes, and that services on both sides would expect to be one. */
+export function findSplitVolumes(
+  { services, volumes: definitions }: Project,
+  { here, elsewhere }: Split,
+): { source: string; ours: string[]; theirs: string[] }[] {
+  const mounts = [...services].flatMap(([name, service]) =>
+    (isGlobal(service) ? [] : (service.volumes ?? [])).flatMap(({ source, read_only }) =>
+      source && !isHostPath(source) && !isOnNetwork(definitions?.get(source))
+        ? { name, source, read_only }
+        : [],
+    ),
   )
+  return [...Map.groupBy(mounts, ({ source }) => source)].flatMap(([source, all]) => {
+    const users = [...new Set(all.map(({ name }) => name))]
+    const ours = users.filter((name) => here.includes(name))
+    const theirs = users.filter((name) => elsewhere.includes(name) && !here.includes(name))
+    const isSplit = ours.length > 0 && theirs.length > 0 && all.some(({ read_only }) => !read_only)
+    return isSplit ? { source, ours, theirs } : []
+  })
 }
 
-function networkWarnings({ project, networks }: Plan, split: Split): string[] {
+const isOnNetwork = ({
+  driver = 'local',
+  driver_opts,
+}: {
+  driver?: string
+  driver_opts?: { type?: string }
+} = {}): boolean =>
+  driver !== 'local' || /^(nfs|cifs|smb|ceph|gluster)/.test(driver_opts?.type ?? '')
+
+export function networkWarnings({ project, networks }: Plan, split: Split): string[] {
   return networks.flatMap(({ key, name, external, internal, fate, localPart, driver }) => {
     const attachmentOf = (name: string) => project.services.get(name)?.networks?.[key]
     const [here = [], elsewhere = []] = [split.here, split.elsewhere].map((names) =>

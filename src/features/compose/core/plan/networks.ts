@@ -63,7 +63,7 @@ export interface Plan {
   readonly members: readonly PlannedMember[]
 }
 
-export const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
+const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
 const bridgeNameOption = 'com.docker.network.bridge.name'
 
 export function planNetworks(project: Project, host: HostFacts): Plan {
@@ -215,6 +215,15 @@ const compareAsDocker = (
 
 const hasIpv6Gateway = ({ enable_ipv6 = false, internal }: PlannedNetwork): boolean =>
   enable_ipv6 && !internal
+
+/** Returns the host's address at which a member's ports are published by default, if one of its networks names any. */
+export function hostBindingOf({ attachments }: PlannedMember): string | undefined {
+  const bindings = attachments
+    .filter(([{ internal }]) => !internal)
+    .map(([{ driver_opts }]) => driver_opts?.[hostBindingOption])
+  // The network with the default route decides, and before Docker 28 another one may now have that route.
+  return bindings.some(Boolean) ? (bindings[0] ?? '0.0.0.0') : undefined
+}
 
 /** Returns the network that would have the member's default route on one host. */
 export const wayOutOf = ({ attachments }: Pick<PlannedMember, 'attachments'>) =>

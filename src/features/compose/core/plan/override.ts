@@ -4,12 +4,7 @@ import { isInternalOnly, networksLabelKey } from '../../../../core/addresses/dec
 import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
 import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { traefikNetworkLabel, traefikNetworkOf } from './label-readers.ts'
-import {
-  hostBindingOption,
-  isPrimaryNetworkLocal,
-  type Plan,
-  type PlannedMember,
-} from './networks.ts'
+import { hostBindingOf, isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
 import { dependenciesOf, type Project, type Service } from './project.ts'
 
 export interface OverrideScope {
@@ -129,15 +124,12 @@ function resolverOptionLines({ host }: Plan, { service }: PlannedMember): string
 }
 
 /** Keeps closed what the service's networks have kept closed. */
-function portLines({ service: { ports }, declaration, attachments }: PlannedMember): string[] {
+function portLines(member: PlannedMember): string[] {
+  const { ports } = member.service
   if (!ports) return []
-  if (isInternalOnly(declaration)) return [replace('ports', [])]
-  const bindings = attachments
-    .filter(([{ internal }]) => !internal)
-    .map(([{ driver_opts }]) => driver_opts?.[hostBindingOption])
-  if (!bindings.some(Boolean)) return []
-  // The network with the default route decides, and before Docker 28 another one may now have that route.
-  const [host_ip = '0.0.0.0'] = bindings
+  if (isInternalOnly(member.declaration)) return [replace('ports', [])]
+  const host_ip = hostBindingOf(member)
+  if (!host_ip) return []
   return [
     replace(
       'ports',

@@ -1,15 +1,13 @@
 /** Decides which services a command is about, and which of them it gives to this host. */
 
+import type { Copy } from '../copies.ts'
 import { companionsOf, type Project } from './project.ts'
 import { admitsHost, isGlobal, pinnedHostOf } from './stack.ts'
 
-export interface ServicePlacement {
+export interface ServicePlacement extends Copy {
   readonly service: string
-  readonly node: string
   readonly nodeName: string
   readonly own: boolean
-  readonly state: string
-  readonly hasData: boolean
   readonly agentDown: boolean
 }
 
@@ -31,7 +29,7 @@ export const assignedServices = (placements: readonly ServicePlacement[]): strin
 
 /**
  * Chooses the services for an `up` that names none. `active` are those of the enabled profiles, and `mentioned` those
- * that an option needs, or that an earlier command has failed to create. Only a host without services takes the
+ * that an option needs, that an earlier command has failed to create, or that are new in the file. Only a host without services takes the
  * other free services.
  */
 export function defaultServices(

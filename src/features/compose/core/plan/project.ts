@@ -15,6 +15,7 @@ export const servicesMax = 500
 
 export interface Service {
   readonly image?: string
+  readonly entrypoint?: readonly string[] | null
   readonly command?: readonly string[] | null
   readonly profiles?: readonly string[]
   /** Set for a service that has no container. */
@@ -40,7 +41,7 @@ export interface Service {
   readonly dns?: readonly string[]
   readonly dns_search?: readonly string[]
   readonly dns_opt?: readonly string[]
-  readonly ports?: readonly { readonly host_ip?: string }[]
+  readonly ports?: readonly { readonly host_ip?: string; readonly target?: number }[]
   readonly volumes?: readonly Volume[]
   readonly configs?: readonly { readonly target?: string }[]
   readonly secrets?: readonly { readonly target?: string }[]

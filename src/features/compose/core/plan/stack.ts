@@ -21,6 +21,9 @@ export const admitsHost = (service: Service, hostNames: readonly string[]): bool
 export const pinnedHostOf = (service: Service): string | undefined =>
   hostConstraintsOf(service).find(({ isWanted }) => isWanted)?.host
 
+export const unknownConstraintsOf = ({ deploy }: Service): string[] =>
+  (deploy?.placement?.constraints ?? []).filter((text) => !parseConstraint(text))
+
 export function deployWarnings({ services }: Project, names: readonly string[]): string[] {
   const ignored = names.flatMap((name) =>
     ignoredKeysOf(services.get(name) ?? {}).map((key) => ({ name, key })),
@@ -56,10 +59,8 @@ const swarmKeys = [
 function ignoredKeysOf({ deploy = {} }: Service): string[] {
   const valueAt = (path: string) =>
     path.split('.').reduce<unknown>((value, key) => Object(value)[key], deploy)
-  const constraints = deploy.placement?.constraints ?? []
   return [
     ...swarmKeys.filter((path) => valueAt(path) !== undefined).map((path) => `deploy.${path}`),
     ...(deploy.mode?.endsWith('-job') ? [`the job in deploy.mode: ${deploy.mode}`] : []),
-    ...constraints.flatMap((text) => (parseConstraint(text) ? [] : `the constraint ${text}`)),
   ]
 }

@@ -46,11 +46,15 @@ export class AddressReuseGuard {
   /** The last wall-clock time at which the agent is known to have been running before its restart. */
   #previousRunActiveAtMs: number | undefined
 
-  /** `identityOf` returns a key that is equal for two containers if all policies give them the same access. */
+  /** `identityOf` returns a key that is equal for two containers if all policies give them the same access. While
+   * the host `isIdle`, no other host admits any of its addresses. */
   constructor(
     context: AgentContext,
     base: Base,
-    identityOf: (lease: Lease) => ContainerNetworkPolicy['identity'],
+    {
+      identityOf,
+      isIdle,
+    }: { identityOf(lease: Lease): ContainerNetworkPolicy['identity']; isIdle(): boolean },
   ) {
     this.#context = context
     this.#base = base
@@ -61,7 +65,7 @@ export class AddressReuseGuard {
     )
     this.#leasedAtStartup = [...this.#holders.keys()]
     base.ipam.setPreviousHolderLookup((address, released) =>
-      this.#previousHolderOf(address, released),
+      isIdle() ? undefined : this.#previousHolderOf(address, released),
     )
   }
 

@@ -5,6 +5,8 @@ import { memoized } from '../../../../core/step/memoized.ts'
 
 export interface ObservedBridgeAndPorts {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
+  /** The bridge's MAC address. */
+  readonly mac?: string
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
   readonly ports: readonly ObservedBridgePort[]

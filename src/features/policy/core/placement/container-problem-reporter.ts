@@ -68,7 +68,9 @@ export class ContainerProblemReporter {
 
   #findMissingMetadata(containers: readonly LocalContainer[]): string[] {
     const { now, wallMs, startedAt } = this.#context
-    const unknown = containers.filter(({ identity, port }) => identity === undefined && port)
+    const unknown = containers.filter(
+      ({ identity, port, ingress }) => identity === undefined && port && ingress.rules,
+    )
     return unknown.flatMap(({ name, leases }) => {
       const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
       return this.#checkDeadline(since + missingDescriptionGraceMs) ? name : []

@@ -22,6 +22,7 @@ import {
 import {
   addressStringsOfFamily,
   nftMatchForNdpAndMld,
+  nftMatchForNeighbourDiscovery,
   type PolicyRuleInputs,
   verifiedSourceFwmark,
 } from './rule-inputs.ts'
@@ -57,7 +58,11 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
             : remoteSubnets,
       }),
     ],
-    chains: [...buildSourceChains(layout), ...buildDeliveryChains(layout)],
+    chains: [
+      ...buildDetourChains(layout),
+      ...buildSourceChains(layout),
+      ...buildDeliveryChains(layout),
+    ],
   }
 }
 
@@ -84,6 +89,7 @@ export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string)
     sets: [
       ...portSets(layout),
       ...nftSetsOfLeasedAddresses(layout),
+      ...isolatedAddressSets(layout),
       makeNftSet('advertisers', 'ifname : verdict', advertisers),
     ],
     chains: rules.length > 0 ? [{ name, rules: [...rules, 'drop'] }] : [],
@@ -98,6 +104,40 @@ export const nftSetsOfLeasedAddresses = ({
     type: `type ipv${v}_addr`,
     elements: containers.flatMap(({ addresses }) => addressStringsOfFamily(v, addresses)),
   }))
+
+const isolatedAddressSets = ({ containers }: PolicyRuleInputs): NftTableObjects['sets'] =>
+  families.map((v) =>
+    makeNftSet(
+      `isolated${v}`,
+      `ipv${v}_addr`,
+      containers.flatMap(({ addresses, ingress, egress }) =>
+        (ingress.rules ?? egress.rules) ? addressStringsOfFamily(v, addresses) : [],
+      ),
+    ),
+  )
+
+/** Hands the frames between an isolated container and a neighbour to the host, whose rules for connections judge them. */
+function buildDetourChains({ detour }: PolicyRuleInputs): NftTableChain[] {
+  if (!detour) return []
+  const toHost = `ether daddr set ${detour.bridgeMac} meta pkttype set host return`
+  const rules = detour.subnets.flatMap(({ family, text }) => {
+    const ip = nftKeywordByFamily[family]
+    return [
+      `${ip} saddr @isolated${family} ${ip} daddr ${text} ${toHost}`,
+      `${ip} daddr @isolated${family} ${ip} saddr ${text} ${toHost}`,
+    ]
+  })
+  return [{ name: 'detour', rules: [`${nftMatchForNeighbourDiscovery} return`, ...rules] }]
+}
+
+/** The host would tell a container about the shorter way for each packet that it routes back into the bridge. */
+const redirectDropRules = ({ detour }: PolicyRuleInputs): string[] =>
+  families
+    .filter((v) => detour?.subnets.some(({ family }) => family === v))
+    .map(
+      (v) =>
+        `${v === 4 ? 'icmp type redirect ip' : 'icmpv6 type nd-redirect ip6'} daddr @leased${v} drop`,
+    )
 
 const makeNftSet = (name: string, type: string, elements: readonly string[]) => ({
   name,
@@ -210,6 +250,7 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -200',
       rules: [
+        ...(layout.detour ? ['meta pkttype other jump detour'] : []),
         `iifname . ether saddr . ip saddr @sources4 ${markVerifiedAndAccept}`,
         'icmpv6 type { nd-router-advert, nd-redirect } iifname @pinned drop',
         'icmpv6 type nd-neighbor-advert iifname @pinned jump advertisement',
@@ -233,7 +274,14 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
   const toExpected = newContainerMatches('daddr')
   const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
   return [
-    { name: 'unjudged', rules: [...dropIsolated, ...toExpected.map((match) => `${match} drop`)] },
+    {
+      name: 'unjudged',
+      rules: [
+        `${nftMatchForNeighbourDiscovery} return`,
+        ...dropIsolated,
+        ...toExpected.map((match) => `${match} drop`),
+      ],
+    },
     {
       name: 'new_source',
       rules: [
@@ -274,7 +322,7 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
       base: 'type filter hook forward priority -200',
       rules: [
         // Catch frames that have bypassed the IP-level policy rules, which would have cleared this mark. A frame
-        // bypasses the rules if it has a VLAN tag or br_netfilter is off.
+        // bypasses the rules if it has a VLAN tag, or if neither br_netfilter nor the detour takes it there.
         `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
@@ -286,6 +334,7 @@ function buildDeliveryChains(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'output',
       base: 'type filter hook output priority -200',
       rules: [
+        ...redirectDropRules(layout),
         ...toOwner,
         'oifname @pinned goto other_target',
         'oifname @trusted accept',

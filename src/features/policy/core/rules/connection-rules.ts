@@ -57,6 +57,9 @@ const addressExprsByDirection = {
 export const isolationSetName = (direction: PolicyDirection, family: Family): string =>
   `${direction}_isolated${family}`
 
+/** An empty set, which tells a restarted agent that the table did not isolate projects. */
+export const declaredOnlySetName = 'declared_only'
+
 export function buildPolicyTable(inputs: PolicyRuleInputs): NftTableContents {
   // Only a few containers need rules in the shared chains: those that are also attached to other networks, act as a
   // router for some prefixes, or are temporarily blocked.
@@ -102,7 +105,14 @@ export function buildPolicyTable(inputs: PolicyRuleInputs): NftTableContents {
       : [buildContainerRules(inputs.containers, common)]
   const groups = layout.groups.map((group) => buildGroupSets(group, served, otherAddresses))
   return {
-    sets: [...addressSets, ...buildContainerRules([], common).packets.sets, ...translation.sets],
+    sets: [
+      ...(layout.isDeclaredOnly
+        ? [{ name: declaredOnlySetName, type: 'type ipv4_addr', elements: [] }]
+        : []),
+      ...addressSets,
+      ...buildContainerRules([], common).packets.sets,
+      ...translation.sets,
+    ],
     chains: [...buildSourceCheckChains(layout), ...filters, ...translation.chains],
     parts: [...groups, ...shards.map(({ packets }) => packets)],
     frames: { ...buildBridgeRules(layout), parts: shards.map(({ frames }) => frames) },

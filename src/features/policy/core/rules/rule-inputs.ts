@@ -9,6 +9,10 @@ import type { GatewayAndNodeAddress } from './gateways.ts'
 
 export interface PolicyRuleInputs {
   readonly mode: 'projects' | 'policies'
+  /** True if projects as such are not isolated. */
+  readonly isDeclaredOnly?: boolean
+  /** Set if br_netfilter does not show the rules the bridge's frames, so that the host must route them. */
+  readonly detour?: { readonly bridgeMac: string; readonly subnets: readonly Prefix[] } | undefined
   readonly bridge: string
   readonly uplink: string
   readonly pools: readonly Prefix[]

@@ -62,6 +62,8 @@ export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
 
 export class PodPolicySource implements PolicySource {
   readonly mode = 'policies'
+  readonly setting = 'policies'
+  readonly needsRules = true
   isKnown = false
   /** The Kubernetes resource kinds whose initial LIST request is overdue. */
   #overdueKinds: readonly string[] = []

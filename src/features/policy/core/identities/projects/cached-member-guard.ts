@@ -14,7 +14,7 @@ import type { AgentContext } from '../../../../../core/step/agent-context.ts'
 import type { Millis } from '../../../../../core/step/rng.ts'
 import type { Timer } from '../../../../../core/step/timer.ts'
 import type { AddressGroup } from '../../allowed/address-groups.ts'
-import { memberListName } from '../../fields.ts'
+import { asksForProjects, memberListNames } from '../../fields.ts'
 import { policyTable } from '../../table.ts'
 
 /** A node that has not been reported as down after this long has a running agent, whose record has reached us. */
@@ -88,6 +88,7 @@ export class CachedMemberGuard {
     // Anti-entropy may have brought the record from another cache, unless the node itself is there to correct it.
     const isCurrent =
       state.renewedBy === 'gossip' || (state.renewedBy !== undefined && peers.has(node))
-    return isCurrent && lists.hasDeliveredList(record, memberListName)
+    const name = memberListNames[asksForProjects(record) ? 'projects' : 'declared']
+    return isCurrent && lists.hasDeliveredList(record, name)
   }
 }

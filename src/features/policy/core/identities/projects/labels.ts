@@ -47,6 +47,8 @@ export interface LabelError {
  */
 const maxEntriesPerLabel = 256
 
+const knownLabels = Object.values(labelKeysByFeature).flat().join(', ')
+
 export function parsePolicyLabels(labels: readonly Label[]): PolicyLabels | LabelError {
   let allowed: AllowedClient[] | undefined
   const routes: Prefix[] = []
@@ -58,7 +60,7 @@ export function parsePolicyLabels(labels: readonly Label[]): PolicyLabels | Labe
     }
     if (key === 'starling.allow') allowed ??= []
     else if (key !== 'starling.routes')
-      return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }
+      return { mistake: `${key.slice(0, 80)} is unknown: write one of ${knownLabels}` }
     const entries = splitLabelValue(value)
     if (entries.length > maxEntriesPerLabel)
       return {

@@ -60,7 +60,7 @@ export function parseProjectMember(line: string): ProjectMember {
   }
 }
 
-const isEncodedNetwork = (word: string): boolean => word.startsWith('+')
+export const isEncodedNetwork = (word: string): boolean => word.startsWith('+')
 
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 

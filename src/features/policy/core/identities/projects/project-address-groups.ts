@@ -26,6 +26,7 @@ import {
 } from './encoded-names.ts'
 import {
   extractSearchKeys,
+  isEncodedNetwork,
   isEncodedProjectName,
   parseProjectMember,
   searchKeyForName,
@@ -77,6 +78,11 @@ export class ProjectAddressGroups {
   constructor(base: Base, cachedMembers: CachedMemberGuard) {
     this.#base = base
     this.#cachedMembers = cachedMembers
+  }
+
+  /** The projects and containers that some rule admits by name. A network's members are isolated themselves. */
+  get admittedNames(): string[] {
+    return [...this.#groupsByKey.keys()].filter((key) => !isEncodedNetwork(key))
   }
 
   /** Acquires a reference to the group of a project's container addresses, by its exact name, such as `@Shop`. */

@@ -1,4 +1,4 @@
-/** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
+/** Isolates containers by their networks, labels and projects, and publishes the project and names of each local container. */
 
 import {
   declarationOf,
@@ -19,7 +19,8 @@ import type {
   Base,
   FeatureStateMachineFactory,
 } from '../../../../../core/agent/feature-state-machine.ts'
-import { allLinesOfList, type PagedList } from '../../../../../core/lists/pages.ts'
+import { overlaps, type Prefix } from '../../../../../core/ip/prefix.ts'
+import { allLinesOfList, emptyPagedList, type PagedList } from '../../../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../../../core/lists/published-container-list.ts'
 import {
   type NodeId,
@@ -30,7 +31,9 @@ import type { RecordChange } from '../../../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../../../core/step/agent-context.ts'
 import { diffByIdentity } from '../../../../../core/step/diff-by-identity.ts'
 import { fastFlatMap } from '../../../../../core/step/memoized.ts'
+import type { FeatureEvent } from '../../../../../core/vocabulary/event.ts'
 import type { Problem } from '../../../../../core/vocabulary/note.ts'
+import { composeListName } from '../../../../offers.ts'
 import type { AddressGroups } from '../../allowed/address-groups.ts'
 import {
   type AllowRule,
@@ -39,21 +42,31 @@ import {
   type PolicyPeer,
   unrestrictedPolicy,
 } from '../../allowed/network-policy.ts'
-import { memberListName } from '../../fields.ts'
+import { asksForProjects, memberListNames } from '../../fields.ts'
 import { PolicyEnforcer, type PolicySource } from '../../policy-enforcer.ts'
+import { isolationSetName } from '../../rules/connection-rules.ts'
+import { policyTable } from '../../table.ts'
+import { AdmittedNames, anyContainerKey } from './admitted-names.ts'
 import { CachedMemberGuard } from './cached-member-guard.ts'
 import { decodeProjectNameForDisplay, encodeProjectName } from './encoded-names.ts'
 import { type AllowedClient, parsePolicyLabels, withoutClusterDomain } from './labels.ts'
 import { encodeProjectAndContainerNames, serializeProjectMember } from './member-list.ts'
+import { membersInComposeList } from './members-in-compose-list.ts'
 import { NameCollisionDetector } from './name-collision-detector.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './project-address-groups.ts'
 
-export const createStateMachine: FeatureStateMachineFactory = (context, base) =>
-  new PolicyEnforcer(context, base, new ProjectPolicySource(context, base))
+type Setting = 'declared' | 'projects'
+
+export const stateMachineFor =
+  (setting: Setting): FeatureStateMachineFactory =>
+  (context, base) =>
+    new PolicyEnforcer(context, base, new ProjectPolicySource(context, base, setting))
 
 interface ComputedIsolation {
   readonly isolation: ContainerNetworkPolicy
   readonly groupReferences: readonly AddressGroupReference[]
+  /** True if a label admits addresses in the pool, which may be those of any container. */
+  readonly admitsByAddress: boolean
 }
 
 /**
@@ -64,21 +77,33 @@ interface PeerFactory {
   project(word: string): PolicyPeer
   named(name: string): PolicyPeer
   network(name: string, defaultOfProject: string | undefined): PolicyPeer
+  addresses(prefix: Prefix): PolicyPeer
 }
 
 class ProjectPolicySource implements PolicySource {
   readonly mode = 'projects'
+  readonly setting: Setting
   readonly #context: AgentContext
   readonly #base: Base
   readonly #cachedMembers: CachedMemberGuard
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
   readonly #list: PublishedContainerList
+  /** Undefined with `isolate: projects`, where every node has rules anyway. */
+  readonly #admitted: AdmittedNames | undefined
+  /** True from the moment when this node first needs the other nodes' lists. */
+  #followsLists = false
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
   readonly #isolationCache = new Map<ContainerLeases, ComputedIsolation>()
   #containers: readonly ContainerLeases[] | undefined
+  /** What `#isolationCache` was computed with. */
+  #premises = { isolatesProjects: false, expectsLabel: false }
+  #expectsLabel = false
+  #isolatesAny = false
+  /** The other nodes on which `isolate: projects` is in effect. */
+  readonly #nodesIsolatingProjects = new Set<NodeId>()
   /** The names of the nodes on which network isolation between projects is off, by node id. */
   readonly #nodesWithoutIsolation = new Map<NodeId, string>()
   /**
@@ -87,20 +112,40 @@ class ProjectPolicySource implements PolicySource {
    */
   #initialLeaseFingerprint: string | undefined
 
-  constructor(context: AgentContext, base: Base) {
+  constructor(context: AgentContext, base: Base, setting: Setting) {
+    this.setting = setting
     this.#context = context
     this.#base = base
     this.#cachedMembers = new CachedMemberGuard(context, base)
     this.#members = new ProjectAddressGroups(base, this.#cachedMembers)
     this.#collisions = new NameCollisionDetector(this.#members.index)
-    this.#list = base.lists.openOwnList(memberListName)
+    this.#list = base.lists.openOwnList(memberListNames[setting])
     this.#list.isPublishedWhenEmpty = true
     this.#collisions.applyLocalChanges({ added: allLinesOfList(this.#list.current), removed: [] })
     this.#initialLeaseFingerprint = fingerprintLeases(base.ipam.view().leases())
-    base.lists.subscribe(memberListName, ({ node, after }) => {
-      this.#updateMemberList(node, after)
-      context.wake('leases', 'host')
-    })
+    if (setting === 'declared')
+      this.#admitted = new AdmittedNames(base, () => context.wake('leases'))
+    else this.#followLists()
+  }
+
+  /** A node without the setting follows the others, because its settings may come from an old invitation. */
+  get isolatesProjects(): boolean {
+    return this.setting === 'projects'
+      ? !this.#base.staged.isWaiting('isolate')
+      : this.#nodesIsolatingProjects.size > 0
+  }
+
+  get needsRules(): boolean {
+    return (
+      this.isolatesProjects ||
+      this.#isolatesAny ||
+      this.#admitted?.includesAnyOf(this.#list.current) === true
+    )
+  }
+
+  get isOutdated(): boolean {
+    const { isolatesProjects, expectsLabel } = this.#premises
+    return isolatesProjects !== this.isolatesProjects || expectsLabel !== this.#expectsLabel
   }
 
   get groups(): AddressGroups {
@@ -115,15 +160,24 @@ class ProjectPolicySource implements PolicySource {
     return this.#base.lists.isInSync || !this.#initialLeaseFingerprint
   }
 
+  handle(event: FeatureEvent): boolean {
+    if (event.type === 'access-labels-seen') this.#expectsLabel = event.isPresent
+    return this.isOutdated
+  }
+
   handleRecordChange(change: RecordChange): void {
     const { node, after } = change
     this.#context.wake('leases')
     this.#cachedMembers.handleRecordChange(change)
     if (node === this.#context.config.self) return
     const record = recordUnlessTombstone(after)
-    if (record && !publishesContainerList(record, memberListName))
+    const names = Object.values(memberListNames)
+    if (record && !names.some((name) => publishesContainerList(record, name)))
       this.#nodesWithoutIsolation.set(node, record.name)
     else this.#nodesWithoutIsolation.delete(node)
+    const isStaged = record?.staged?.some(({ setting }) => setting === 'isolate')
+    if (record && asksForProjects(record) && !isStaged) this.#nodesIsolatingProjects.add(node)
+    else this.#nodesIsolatingProjects.delete(node)
   }
 
   handleTopologyChange(): void {
@@ -133,18 +187,26 @@ class ProjectPolicySource implements PolicySource {
   computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
     if (containers !== this.#containers) this.#publishMembers(containers)
     const before = this.#containers ?? []
-    const outdated = diffByIdentity(before, containers).removed
+    const outdated = this.isOutdated ? before : diffByIdentity(before, containers).removed
+    this.#premises = { isolatesProjects: this.isolatesProjects, expectsLabel: this.#expectsLabel }
     const ended = outdated.flatMap(
       (leases) => this.#isolationCache.get(leases)?.groupReferences ?? [],
     )
     for (const leases of outdated) this.#isolationCache.delete(leases)
     this.#containers = containers
-    const isolations = containers.map(
-      (leases) => (this.#isolationCache.get(leases) ?? this.#computeIsolation(leases)).isolation,
+    const computed = containers.map(
+      (leases) => this.#isolationCache.get(leases) ?? this.#computeIsolation(leases),
     )
     // Release the old address groups only after `#computeIsolation` has acquired the new ones, so that the reference
     // count of a group that is still needed never drops to zero.
     for (const use of ended) this.#members.release(use)
+    const isolations = computed.map(({ isolation }) => isolation)
+    this.#isolatesAny = isolations.some(({ ingress }) => ingress.rules)
+    if (this.#isolatesAny) this.#followLists()
+    this.#admitted?.publish([
+      ...this.#members.admittedNames,
+      ...(computed.some(({ admitsByAddress }) => admitsByAddress) ? [anyContainerKey] : []),
+    ])
     return isolations
   }
 
@@ -157,17 +219,14 @@ class ProjectPolicySource implements PolicySource {
   }
 
   problems(): Problem[] {
-    // Report the nodes that have isolation turned off. Skip this while isolation is being rolled out, because the
-    // rollout already reports those nodes.
-    const nodes = this.#base.staged.isWaiting('isolate')
-      ? []
-      : [...this.#nodesWithoutIsolation.values()].sort()
+    // A rollout reports those nodes itself.
+    const nodes = this.isolatesProjects ? [...this.#nodesWithoutIsolation.values()].sort() : []
     const hasDns = this.#base.featureViews.names !== undefined
     const { omittedCount } = this.#list
     return [
       ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
       ...(omittedCount > 0 ? [{ code: 'members-left-out', names: omittedCount } as const] : []),
-      ...(hasDns ? this.#collisions.findCollisions() : []).map(
+      ...(hasDns && this.isolatesProjects ? this.#collisions.findCollisions() : []).map(
         (each) => ({ code: 'names-collide', ...each }) as const,
       ),
     ]
@@ -183,30 +242,70 @@ class ProjectPolicySource implements PolicySource {
       groupReferences.push(use)
       return { kind: 'group', group: use.group }
     }
+    let admitsByAddress = false
     const peers: PeerFactory = {
+      addresses: (prefix) => {
+        admitsByAddress ||= this.#context.config.pools.some((pool) => overlaps(pool.prefix, prefix))
+        return { kind: 'blocks', blocks: [{ prefix, except: [] }] }
+      },
       project: (word) => peerOf(this.#members.acquireProjectGroup(word)),
       named: (name) => peerOf(this.#members.acquireNameGroup(name)),
       network: (name, project) => peerOf(this.#members.acquireNetworkGroup(name, project)),
     }
     const isolation = leases.every(isMetadataComplete)
-      ? isolationOf(leases, peers)
+      ? isolationOf(leases, peers, this.#premises)
       : this.#isolationBeforeDescription(leases)
-    const classified = { isolation, groupReferences }
+    const classified = { isolation, groupReferences, admitsByAddress }
     this.#isolationCache.set(leases, classified)
     return classified
   }
 
   #isolationBeforeDescription([lease]: ContainerLeases): ContainerNetworkPolicy {
     const reason = 'its runtime has not described it'
-    const mayBeInternal =
-      lease.attachment.door !== 'cni' &&
-      this.#base.featureViews.declaredNetworks?.expectedKindOf(lease) === 'internal'
+    const { isolatesProjects, expectsLabel } = this.#premises
+    const isOfCni = lease.attachment.door === 'cni'
+    const kind =
+      (!isOfCni && this.#base.featureViews.declaredNetworks?.expectedKindOf(lease)) || 'plain'
+    const mayBeIsolated =
+      isolatesProjects || kind !== 'plain' || (expectsLabel && !isOfCni) || this.#wasIsolated(lease)
     return {
       name: displayNameOf(lease),
       identity: undefined,
-      ingress: { rules: [], reason },
-      egress: mayBeInternal ? { rules: [], reason } : openEgress,
+      ingress: mayBeIsolated ? { rules: [], reason } : unrestrictedPolicy(reason),
+      egress: kind === 'internal' ? { rules: [], reason } : openEgress,
     }
+  }
+
+  /** After the loss of the leases, only the kernel's rules tell which of the running containers are isolated. */
+  #wasIsolated(lease: Lease): boolean {
+    const { family, text } = lease.address
+    const sets = this.#base.tablesAtStart?.get(policyTable.name)
+    const isolated = [...(sets?.get(isolationSetName('ingress', family)) ?? [])]
+    // nft lists the word `counter` after each address.
+    return isPlaceholderLease(lease) && isolated.some((each) => each.split(' ')[0] === text)
+  }
+
+  /** Indexing the containers of all nodes takes memory, which a node that isolates nothing can save. */
+  #followLists(): void {
+    if (this.#followsLists) return
+    this.#followsLists = true
+    const { projects, declared } = memberListNames
+    const inOrderOfPreference = [projects, declared, composeListName].map((name) => ({
+      name,
+      byNode: new Map<NodeId, PagedList>(),
+    }))
+    for (const { name, byNode } of inOrderOfPreference)
+      this.#base.lists.subscribe(name, ({ node, after }) => {
+        if (after.size > 0) byNode.set(node, after)
+        else byNode.delete(node)
+        const best = inOrderOfPreference.find((each) => each.byNode.has(node))
+        const list = best?.byNode.get(node) ?? emptyPagedList
+        this.#updateMemberList(
+          node,
+          best?.name === composeListName ? membersInComposeList(list) : list,
+        )
+        this.#context.wake('leases', 'host')
+      })
   }
 
   #publishMembers(containers: readonly ContainerLeases[]): void {
@@ -240,7 +339,11 @@ const openEgress = unrestrictedPolicy('projects limit only who calls a container
 
 const displayNameOf = ({ naming, address }: Lease): string => naming?.names[0] ?? address.text
 
-function isolationOf(leases: ContainerLeases, groups: PeerFactory): ContainerNetworkPolicy {
+function isolationOf(
+  leases: ContainerLeases,
+  groups: PeerFactory,
+  { isolatesProjects }: { readonly isolatesProjects: boolean },
+): ContainerNetworkPolicy {
   const [lease] = leases
   const { workload = {} } = lease
   const project = encodeProjectName(workload)
@@ -250,9 +353,13 @@ function isolationOf(leases: ContainerLeases, groups: PeerFactory): ContainerNet
   const declared = declaration && policyOfNetworks(declaration, workload, groups)
   const egress = declared?.egress ?? openEgress
   const facts = { name: displayNameOf(lease), identity: identityOf(lease), egress, ignored }
-  const rules: AllowRule[] = [...(declared?.ingress.rules ?? [allowPublishedPorts])]
-  if (project && !declared)
-    rules.unshift({ peers: [groups.project(project)], ports: 'all', by: 'its project' })
+  const ownRules = (): AllowRule[] =>
+    declared?.ingress.rules?.slice() ?? [
+      ...(project
+        ? [{ peers: [groups.project(project)], ports: 'all', by: 'its project' } as const]
+        : []),
+      allowPublishedPorts,
+    ]
   // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
   // access, and a container without a project accepts everything by default, so the label can only restrict access.
   const restrictingImageLabels =
@@ -261,19 +368,29 @@ function isolationOf(leases: ContainerLeases, groups: PeerFactory): ContainerNet
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
   )
   if ('mistake' in labels)
-    return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
+    return {
+      ...facts,
+      ...labels,
+      ingress: { rules: ownRules(), reason: `its label ${labels.mistake}` },
+    }
   const { allowed, routes } = labels
-  if (!project && !declared && !allowed)
+  const hasLabel = allowed !== undefined || ignored.includes('starling.allow')
+  const isInIsolatedProject = project !== undefined && isolatesProjects
+  if (!declared && !hasLabel && !isInIsolatedProject) {
+    const lacked = isolatesProjects ? 'no project' : 'no network of starling compose'
     return {
       ...facts,
       routes,
-      ingress: unrestrictedPolicy('it has no project, and no label starling.allow'),
+      ingress: unrestrictedPolicy(`it has ${lacked}, and no label starling.allow`),
     }
+  }
+  const rules = ownRules()
   for (const { client, ports } of allowed ?? [])
     rules.push({ peers: [peerOf(client, groups)], ports, by: 'its label starling.allow' })
-  const reason = project
-    ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
-    : 'it has the label starling.allow'
+  const reason =
+    project && isInIsolatedProject
+      ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
+      : 'it has the label starling.allow'
   return { ...facts, routes, ingress: { rules, reason: declared?.ingress.reason ?? reason } }
 }
 
@@ -320,7 +437,6 @@ function isMetadataComplete(lease: ContainerLeases[0]): boolean {
 }
 
 function peerOf(caller: AllowedClient['client'], peers: PeerFactory): PolicyPeer {
-  if (typeof caller === 'object')
-    return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
+  if (typeof caller === 'object') return peers.addresses(caller)
   return caller === '*' ? { kind: 'anyone' } : peers.named(caller)
 }

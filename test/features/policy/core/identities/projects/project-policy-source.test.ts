@@ -8,7 +8,7 @@ import {
   recordUnlessTombstone,
 } from '../../../../../../src/core/records/record.ts'
 import { decideContainerStart } from '../../../../../../src/features/policy/core/container-start.ts'
-import { memberListName } from '../../../../../../src/features/policy/core/fields.ts'
+import { memberListNames } from '../../../../../../src/features/policy/core/fields.ts'
 import { policyTable } from '../../../../../../src/features/policy/core/table.ts'
 import {
   formatAllocationResult,
@@ -92,11 +92,11 @@ test('a full subnet fits into the list, and a flood is published within a second
   }
   cluster.advance(1_000)
   const record = recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry)
-  const published = findContainerListHeader(record, memberListName)
+  const published = findContainerListHeader(record, memberListNames.projects)
   cluster.advance(5_000)
-  const lines = readStoredListLines(host, host, memberListName)
+  const lines = readStoredListLines(host, host, memberListNames.projects)
   assert.equal(lines.filter((line) => line.includes(' @project ')).length, 1_000)
-  assert.equal(published?.root, makeListHeader(memberListName, lines.join('\n')).root)
+  assert.equal(published?.root, makeListHeader(memberListNames.projects, lines.join('\n')).root)
   assert.deepEqual(host.problems('members-left-out'), [])
 })
 
