@@ -74,7 +74,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/runtimes/closed-cluster.test.ts', 7],
   ['test/runtimes/host-changes/firewalld.test.ts', 8],
   ['test/runtimes/set-and-key-rotation.test.ts', 8],
-  ['test/e2e/key-advice.test.ts', 9],
+  ['test/e2e/key-advice.test.ts', 13],
   ['test/runtimes/host-changes/sequences.test.ts', 9],
   ['test/features/docker/e2e/docker.test.ts', 10],
   ['test/runtimes/firewalls.test.ts', 10],
@@ -83,7 +83,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/image/runtimes/other-tools.test.ts', 11],
   ['test/e2e/underlays.test.ts', 12],
   ['test/features/compose/runtimes/sequences.test.ts', 12],
-  ['test/features/cni+policy+services/runtimes/projects.test.ts', 13],
+  ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],
   ['test/runtimes/host-changes/removal.test.ts', 13],
 ])
 

@@ -181,7 +181,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       'network-manager': ['warn', /interface-name:starling0/],
       mtu: ['warn', /starling0 takes 1500 bytes, and eth0 1400/],
       'pool-overlap': ['warn', /Docker's 172.17.0.0\/16 on docker0: 6.2 % of it/],
-      'docker-pools': ['warn', /default-address-pools/],
+      'docker-pools': ['ok', /default pools/],
       'next-hop': ['warn', /on no network of this host: 192.0.2.9/],
       'forward-policy': ['fail', /iptables-nft.* -> .*--open-forward/],
       'forward-chain': ['fail', /nft insert rule inet guard forward iifname starling0 accept/],

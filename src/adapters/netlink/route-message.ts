@@ -1,7 +1,12 @@
 /** Encodes route requests, and decodes routes and policy rules. */
 
 import { type Address, addressBitLength } from '../../core/ip/address.ts'
-import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
+import {
+  dockerReservationMetric,
+  type RouteChange,
+  type RouteTarget,
+  tunnelTtl,
+} from '../../core/kernel/route.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
 import type { MessageWriter } from './message-writer.ts'
 import * as rt from './rtnetlink.ts'
@@ -315,7 +320,9 @@ function writeTunnel(
  * not have that scope, or it could bind the host's default route to the tunnel for good.
  */
 const scopeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
-  change.target.type === 'on-link' ? rt.routeScope.link : rt.routeScope.universe
+  change.target.type === 'on-link' || change.key.metric === dockerReservationMetric
+    ? rt.routeScope.link
+    : rt.routeScope.universe
 
 const typeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
   change.target.type === 'unreachable' ? rt.routeType.unreachable : rt.routeType.unicast

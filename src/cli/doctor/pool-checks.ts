@@ -5,6 +5,8 @@
 
 import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import { mainRoutingTableId } from '../../core/kernel/route.ts'
+import { dockerDefaultPools } from '../../core/routing/docker-reservations.ts'
 import { tunnelDeviceName, wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 import {
@@ -28,7 +30,8 @@ export const poolChecks: readonly DoctorCheck[] = [
   },
   {
     code: 'docker-pools',
-    failureDescription: 'Docker may give a new network the subnet of another host.',
+    failureDescription:
+      "Docker may give a new network the subnet of another host, because its setting default-address-pools or starling's setting table has been changed.",
     fix: 'In /etc/docker/daemon.json, set default-address-pools outside the pool, and restart dockerd.',
     evaluate: checkDockerPools,
   },
@@ -114,16 +117,18 @@ function dropNestedRoutes(routes: readonly RouteOnHost[]): RouteOnHost[] {
 const countAddresses = (prefixes: readonly Prefix[]): bigint =>
   prefixes.reduce((sum, { first, last }) => sum + (last - first + 1n), 0n)
 
-/** dockerd's default pools for new networks. */
-const dockerDefaultPools = [
-  ...['172.17.0.0/16', '172.18.0.0/16', '172.19.0.0/16', '172.20.0.0/14', '172.24.0.0/14'],
-  ...['172.28.0.0/14', '192.168.0.0/16'],
-]
-
 function checkDockerPools({ docker, setup }: DoctorFacts): OneOrMoreFindings {
   return evaluateFactIfKnown(docker, 'Docker', ({ isThere, pools }) => {
     if (!isThere) return okFinding('no Docker is here')
-    const bases = (pools ?? dockerDefaultPools).flatMap((text) => parsePrefix(text) ?? [])
+    // Docker reads only the main table.
+    const table = setup.valuesByKey.get('table') ?? mainRoutingTableId
+    if (!pools && Number(table) === mainRoutingTableId)
+      return okFinding(
+        "Docker has its default pools, in which the agent's routes keep it from other hosts' subnets",
+      )
+    const bases =
+      pools?.flatMap((text) => parsePrefix(text) ?? []) ??
+      dockerDefaultPools.map(({ base }) => base)
     const inside = bases.filter((base) => setup.pools.some((pool) => overlaps(pool, base)))
     if (inside.length === 0) return okFinding('Docker takes its networks from elsewhere')
     const text = formatShortList(inside.map((base) => base.text))

@@ -5,7 +5,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import { KernelRoutes } from '../kernel/kernel-routes.ts'
 import { LocalNetworks } from '../kernel/local-networks.ts'
-import type { RouteTarget } from '../kernel/route.ts'
+import { dockerReservationMetric, type RouteTarget } from '../kernel/route.ts'
 import { isHostGone } from '../liveness/failure-report-store.ts'
 import { announcedNextHops, type NextHopCache } from '../paths/next-hop-cache.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
@@ -15,6 +15,7 @@ import type { AgentContext } from '../step/agent-context.ts'
 import { BatchedWorkQueue } from '../step/batched-work-queue.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
+import { mayDockerTakeFrom, subnetsToReserve } from './docker-reservations.ts'
 import { EffectiveRouteChecker } from './effective-route-checker.ts'
 import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
 import { Rib } from './rib.ts'
@@ -50,6 +51,8 @@ export class Router {
   readonly #reselectQueue: BatchedWorkQueue<Prefix>
   #reachableRevision = 0
   #nextHopsRevision = 0
+  /** The `reachableRevision` from which `wanted.shownToDocker` was computed. */
+  #shownRevision = 0
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
@@ -178,8 +181,14 @@ export class Router {
     return this.kernel.fib.ownedRoute(this.wanted.keyOf(prefix))?.target
   }
 
-  handlePathChange(prefix: Prefix): void {
+  #markDirty(prefix: Prefix): void {
     this.writer.markDirty(this.wanted.keyOf(prefix))
+    if (this.wanted.shownToDocker.some(({ text }) => text === prefix.text))
+      this.writer.markDirty({ prefix, metric: dockerReservationMetric })
+  }
+
+  handlePathChange(prefix: Prefix): void {
+    this.#markDirty(prefix)
     this.#context.wake('routing')
   }
 
@@ -204,11 +213,25 @@ export class Router {
   flush(): void {
     const { questions, lost } = this.nextHops.takeLookupBatch()
     this.refreshRoutesVia(lost)
+    this.#showSubnetsToDocker()
     const changes = this.writer.takeChanges()
     if (changes.length > 0) this.#context.emit({ type: 'apply-routes', changes })
     if (questions.length > 0) this.#context.emit({ type: 'look-up-next-hops', questions })
     this.requestDumpIfDue()
     this.states.logNewProblems()
+  }
+
+  #showSubnetsToDocker(): void {
+    if (this.#shownRevision === this.#reachableRevision) return
+    this.#shownRevision = this.#reachableRevision
+    if (!this.#config.pools.some(({ prefix }) => mayDockerTakeFrom(prefix))) return
+    const shown = subnetsToReserve(
+      this.reachablePrefixes.filter((each) => this.locals.isInPools(each)),
+    )
+    if (isDeepEqual(shown, this.wanted.shownToDocker)) return
+    this.markUnannouncedDirty()
+    this.wanted.shownToDocker = shown
+    this.markUnannouncedDirty()
   }
 
   requestDumpIfDue(): void {
@@ -262,7 +285,7 @@ export class Router {
   }
 
   #refreshRoute(prefix: Prefix): void {
-    this.writer.markDirty(this.wanted.keyOf(prefix))
+    this.#markDirty(prefix)
     // Wait until the kernel's routes have been read before choosing a path to another host. The installed routes show
     // which paths worked before this agent started.
     if (!this.#context.isMet('kernel')) return

@@ -3,7 +3,7 @@
 import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/host-interfaces.ts'
 import type { WantedRoute } from '../kernel/reconcile-route.ts'
-import type { RouteKey } from '../kernel/route.ts'
+import { dockerReservationMetric, type RouteKey } from '../kernel/route.ts'
 import { diagnoseOffLinkNextHop } from '../paths/diagnosis.ts'
 import type { PathTable } from '../paths/path-table.ts'
 import type { OffLinkNextHopDiagnosis } from '../paths/path-view.ts'
@@ -57,6 +57,8 @@ export class WantedFib {
    * agent keeps the routes that its previous run installed for reserved prefixes.
    */
   isAwaitingReserved = false
+  /** The subnets that get a second route, so that Docker avoids them. */
+  shownToDocker: readonly Prefix[] = []
   readonly #config: CoreConfig
   readonly #deps: WantedFibDeps
 
@@ -79,6 +81,7 @@ export class WantedFib {
         metric: unreachablePoolMetric,
       })),
       ...this.reservedPrefixes.map((prefix) => ({ prefix, metric: reservedMetric })),
+      ...this.shownToDocker.map((prefix) => ({ prefix, metric: dockerReservationMetric })),
     ]
   }
 
@@ -102,6 +105,9 @@ export class WantedFib {
   routeFor = (key: RouteKey): WantedRoute | undefined => {
     const { rib, paths } = this.#deps
     if (this.mode === 'purged') return undefined
+    // It must not take packets that would have followed the default route.
+    if (key.metric === dockerReservationMetric && !this.routeFor(this.keyOf(key.prefix)))
+      return undefined
     if (this.isCatchAll(key))
       return key.metric === reservedMetric
         ? this.#routeToBridge(key)

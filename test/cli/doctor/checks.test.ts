@@ -394,6 +394,12 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'docker-pools',
     'warn',
     /172\.17\.0\.0\/16/,
+    { docker: knownFact({ isThere: true, pools: ['172.17.0.0/16'] }) },
+  ],
+  [
+    'docker-pools',
+    'ok',
+    /default pools/,
     { docker: knownFact({ isThere: true, pools: undefined }) },
   ],
   [
