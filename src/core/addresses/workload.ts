@@ -36,6 +36,10 @@ export interface Workload {
    * the operator.
    */
   readonly imageLabels?: readonly Label[]
+  /** The labels `starling.allow` of the containers that use this one's network, as the operator has set them. */
+  readonly memberLabels?: readonly Label[]
+  /** The same, for those that may come from an image. */
+  readonly memberImageLabels?: readonly Label[]
   /** The labels that the setting `shareLabels` selects, as the operator has set them. */
   readonly sharedLabels?: readonly Label[]
   /** The keys of the selected labels that may come from the image. */

@@ -8,8 +8,8 @@ import type { CniSettings } from './feature.ts'
 import { listenForCni } from './listener.ts'
 import { maintainCniNetworkFile } from './network-file.ts'
 import { watchPlugins } from './plugin-watch.ts'
+import { watchPodmanLabels } from './podman-label-watch.ts'
 import { pollPodmanStates } from './podman-states.ts'
-import { warnAboutPodmanLabels } from './podman-warnings.ts'
 import { cniSocketPathFor, cniSocketPathUnlessDefault } from './socket-path.ts'
 
 export async function start(context: DaemonContext<CniSettings>): Promise<RunningFeature> {
@@ -31,7 +31,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   const all = [
     listener,
     pollPodmanStates(context),
-    warnAboutPodmanLabels(context),
+    watchPodmanLabels(context),
     places ? maintainCniNetworkFile({ ...context, places }) : watchPlugins(context),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }

@@ -45,11 +45,11 @@ export const cniMessages = {
   /** `reason` holds the containers' names, separated by spaces. */
   'label-in-pod': defineProblem<ReportedProblemFields>({
     meaning:
-      "A member of a podman pod, or a container with `--network container:NAME`, has a label of starling. It has no address of its own, so only the labels of the pod or of the network's owner count.",
+      "A member of a podman pod, or a container with `--network container:NAME`, has a label of starling. It has no address of its own, so only its `starling.allow` and the labels of the pod or of the network's owner count.",
     examples: [{ subject: 'podman', reason: 'db exporter' }],
     describe: ({ subject, reason }) =>
       warningMessage(
-        `starling ignores its labels on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of a pod or of another container`,
+        `starling ignores all labels but starling.allow on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of a pod or of another container`,
         'give the labels to podman pod create, or to the container that owns the network',
       ),
     check: "`podman inspect --format '{{.HostConfig.NetworkMode}}' NAME`",
@@ -57,7 +57,7 @@ export const cniMessages = {
   /** `reason` holds the containers' names, separated by spaces. */
   'podman-database-missing': defineProblem<ReportedProblemFields>({
     meaning:
-      "The agent has not found these containers in podman's database, so their labels have no effect. A container without a project stays open despite `starling.allow`.",
+      "The agent has not found these containers in podman's database, so their labels have no effect. Such a container [may not start again](../reference/podman.md#labels).",
     examples: [{ subject: 'podman', reason: 'db web' }],
     describe: ({ subject, reason }) =>
       warningMessage(

@@ -1,6 +1,6 @@
 /** Reads what podman has stored about a container. */
 
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -9,7 +9,7 @@ import {
   objectOrEmpty,
   parseObjectOrEmpty,
 } from '../../wire/files/foreign-json.ts'
-import { findPodmanGraphRoots } from './podman-storage.ts'
+import { findPodmanDatabaseDirectories } from './podman-storage.ts'
 
 /**
  * How to retry while podman has its database locked. All tries together must fit within the CNI plugin's 2 s timeout.
@@ -37,7 +37,7 @@ export async function readPodmanRows(
   ids: readonly string[],
 ): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
-  const roots = await findPodmanGraphRoots().catch(
+  const roots = await findPodmanDatabaseDirectories().catch(
     (thrown) => new PodmanReadFailure("podman's storage.conf", thrown),
   )
   if (roots instanceof PodmanReadFailure) return roots
@@ -48,15 +48,32 @@ export async function readPodmanRows(
   return new Map()
 }
 
+/** Returns a function whose result changes whenever podman writes its database. */
+export async function followPodmanDatabase(): Promise<() => string> {
+  const directories = await findPodmanDatabaseDirectories().catch(() => [])
+  const files = directories.map((each) => join(each, 'db.sql')).filter(existsSync)
+  const changedAt = (file: string) => statSync(file, { throwIfNoEntry: false })?.mtimeMs
+  return () => files.flatMap((file) => [changedAt(file), changedAt(`${file}-wal`)]).join()
+}
+
+/**
+ * False for two installations that work without labels: an agent in a container that sees nothing of podman, and a
+ * podman that still uses BoltDB.
+ */
+export const isPodmanDatabaseExpected = async (): Promise<boolean> =>
+  existsSync('/etc/containers') &&
+  !(await findPodmanDatabaseDirectories().catch(() => [])).some((root) =>
+    existsSync(join(root, 'libpod/bolt_state.db')),
+  )
+
 const queries = {
   /** The container's configuration, with the labels of its pod as `podLabels`. */
   config: `SELECT c.ID, json_set(CAST(c.JSON AS TEXT), '$.podLabels', CAST(p.JSON AS TEXT) -> '$.labels') AS text
     FROM ContainerConfig c LEFT JOIN PodConfig p ON p.ID = c.PodID WHERE c.ID`,
   state: 'SELECT ID, CAST(JSON AS TEXT) AS text FROM ContainerState WHERE ID',
-  /** The configurations of the running containers that depend on the given ones, for example for their network. */
-  runningDependents: `SELECT ID, CAST(c.JSON AS TEXT) AS text
-    FROM ContainerDependency JOIN ContainerConfig c USING (ID) JOIN ContainerState s USING (ID)
-    WHERE CAST(s.JSON AS TEXT) ->> '$.state' = 3 AND DependencyID`,
+  /** The configurations of the containers that depend on the given ones, for example for their network. */
+  dependents: `SELECT ID, CAST(JSON AS TEXT) AS text
+    FROM ContainerDependency JOIN ContainerConfig USING (ID) WHERE DependencyID`,
 }
 
 /** `query` must end with the column that is compared with `ids`. */

@@ -4,6 +4,7 @@
  */
 
 import { containerDnsNames } from '../../core/addresses/dns-names.ts'
+import { type MemberLabels, withMemberLabels } from '../../core/addresses/member-labels.ts'
 import {
   createWorkload,
   type Label,
@@ -12,7 +13,7 @@ import {
 } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { mayBeServiceBackend } from '../offers.ts'
-import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
+import { isPodmanDatabaseExpected, PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import type { ContainerDescription } from './wire/description.ts'
 import { CniFailure } from './wire/failure.ts'
 
@@ -28,11 +29,7 @@ export async function withPodmanLabels<T extends ContainerDescription>(
 ): Promise<T | CniFailure> {
   const read = await readPodmanRows('config', [id])
   const hasFailed = read instanceof PodmanReadFailure
-  if (hasFailed && isolates)
-    return new CniFailure(
-      'tryLater',
-      `network policy cannot read the container's labels in ${read.message}: start it again, or let the agent read that file`,
-    )
+  if (hasFailed && isolates) return unreadableLabels(read)
   if (hasFailed && read.isLocked)
     return {
       ...description,
@@ -40,8 +37,59 @@ export async function withPodmanLabels<T extends ContainerDescription>(
     }
   const config = hasFailed ? undefined : read.get(id)
   const workload: Workload = { ...description.workload, podman: config ? 'listed' : 'unlisted' }
-  const detailsOf = isolates ? containerDetailsFromPodman : serviceDetailsFromPodman
-  return { ...description, workload, ...detailsOf(config ?? {}, workload) }
+  if (!isolates)
+    return { ...description, workload, ...serviceDetailsFromPodman(config ?? {}, workload) }
+  if (!config && (await mayHideLabels(id, workload)))
+    return new CniFailure(
+      'config',
+      "network policy cannot find the container's labels: name podman's graphroot in /etc/containers/storage.conf, or give the network the option starling.allow, as in --network 'starling:starling.allow=*'",
+    )
+  const members = await readPodmanMembers(config ? [id] : [])
+  if (members instanceof PodmanReadFailure) return unreadableLabels(members)
+  const { workload: owner = {}, naming } = containerDetailsFromPodman(config ?? {}, workload)
+  return { ...description, naming, workload: withMemberLabels(owner, members.get(id) ?? []) }
+}
+
+const unreadableLabels = ({ message }: PodmanReadFailure): CniFailure =>
+  new CniFailure(
+    'tryLater',
+    `network policy cannot read the container's labels in ${message}: start it again, or let the agent read that file`,
+  )
+
+/** A step of `podman build` is in no database, and has a name in place of an id. */
+const mayHideLabels = async (id: string, { labels = [] }: Workload): Promise<boolean> =>
+  /^[0-9a-f]{64}$/.test(id) &&
+  !labels.some(([key]) => key === 'starling.allow') &&
+  (await isPodmanDatabaseExpected())
+
+export interface PodmanMember extends MemberLabels {
+  readonly name: string
+}
+
+/** Returns the containers that use the network of each of `owners`, whether or not they run. */
+export async function readPodmanMembers(
+  owners: readonly string[],
+): Promise<Map<string, PodmanMember[]> | PodmanReadFailure> {
+  const members = new Map<string, PodmanMember[]>()
+  // A member may use the network of another member.
+  let ownerOf = new Map(owners.map((id) => [id, id]))
+  while (ownerOf.size > 0) {
+    const dependents = await readPodmanRows('dependents', [...ownerOf.keys()])
+    if (dependents instanceof PodmanReadFailure) return dependents
+    const next = new Map<string, string>()
+    for (const [id, config] of dependents) {
+      const owner = ownerOf.get(String(config.netNsCtr))
+      if (!owner) continue
+      const member = {
+        ...containerDetailsFromPodman(config, {}).workload,
+        name: String(config.name),
+      }
+      members.set(owner, [...(members.get(owner) ?? []), member])
+      next.set(id, owner)
+    }
+    ownerOf = next
+  }
+  return members
 }
 
 /** Like `containerDetailsFromPodman`, but returns undefined for a container that belongs to no service. */

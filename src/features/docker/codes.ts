@@ -88,11 +88,11 @@ export const dockerMessages = {
   /** `reason`: the names of the containers, separated by spaces. */
   'label-on-shared-network': defineProblem<ReportedProblemFields>({
     meaning:
-      "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only the labels of the network's owner count.",
+      "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only its `starling.allow` and the labels of the network's owner count.",
     examples: [{ subject: 'Docker', reason: 'shop-exporter-1' }],
     describe: ({ subject, reason }) =>
       warningMessage(
-        `starling ignores its labels on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of another container`,
+        `starling ignores all labels but starling.allow on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of another container`,
         'move the labels to the container that owns the network, and create both again',
       ),
     check: "`docker inspect --format '{{.HostConfig.NetworkMode}}' NAME`",

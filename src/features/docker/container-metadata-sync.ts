@@ -2,7 +2,8 @@
 
 import { containerDnsNames, toDnsNames } from '../../core/addresses/dns-names.ts'
 import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
-import { createWorkload, type Label, type Workload } from '../../core/addresses/workload.ts'
+import { withMemberLabels } from '../../core/addresses/member-labels.ts'
+import { createWorkload, type Workload } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -17,7 +18,7 @@ import {
   isDockerErrorResponse,
 } from './docker-client.ts'
 import { containerLabelsFilePath } from './dockerd.ts'
-import { SharedNamespaceWarnings } from './shared-namespace-warnings.ts'
+import { NetworkMembers } from './network-members.ts'
 import {
   dockerWorkload,
   hasWorkloadLabels,
@@ -61,18 +62,15 @@ export class ContainerMetadataSync {
    * the request.
    */
   readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
-  /**
-   * Warns about starling labels on a container that shares another container's network namespace. Not needed with
-   * `isolate: off`.
-   */
-  readonly #sharedNamespaceWarnings: SharedNamespaceWarnings | undefined
+  /** Not needed with `isolate: off`. */
+  readonly #members: NetworkMembers | undefined
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
     this.#labelOrigins = new ContainerLabelStore(containerLabelsFilePath(deps.stateDir))
     const isolates = deps.agentControl.view().isolate !== undefined
-    this.#sharedNamespaceWarnings = isolates
-      ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
+    this.#members = isolates
+      ? new NetworkMembers(deps.reportProblem, (id) => this.#workloadOf(id))
       : undefined
   }
 
@@ -88,12 +86,16 @@ export class ContainerMetadataSync {
     const running = await engine.runningContainers()
     const ids = running.map(({ id }) => id)
     this.index.keepOnly(ids)
-    this.#sharedNamespaceWarnings?.keepOnly(ids)
+    this.#members?.keepOnly(ids)
     this.containersToRetry.clear()
     await this.#markMissedStops(running.flatMap(({ endpoints }) => endpoints))
-    for (const { id, endpoints, networkOwner } of running) {
+    // Members come first, so that no owner loses their labels for a moment.
+    const { members = [], others = [] } = Object.groupBy(running, ({ networkOwner }) =>
+      networkOwner ? 'members' : 'others',
+    )
+    for (const { id, endpoints, networkOwner } of [...members, ...others]) {
       const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
-      if (isOurs || agentControl.view().names || (networkOwner && this.#sharedNamespaceWarnings))
+      if (isOurs || agentControl.view().names || (networkOwner && this.#members))
         await this.syncContainer(id)
     }
   }
@@ -113,6 +115,14 @@ export class ContainerMetadataSync {
   /** Resolves once all pending state has been written to disk. */
   close(): Promise<void> {
     return this.#labelOrigins.lastWrite
+  }
+
+  /** Closes the owner of a new container's network before the container starts. */
+  async syncCreatedMember(id: string): Promise<void> {
+    const { engine } = this.#deps
+    const container = this.#members && (await engine.inspectContainer(id).catch(() => undefined))
+    // After a failure, the labels arrive with the container's start.
+    if (container?.networkOwner) await this.syncContainer(id)
   }
 
   /** Inspects a container and updates its leases. Resolves with true if it is running. */
@@ -152,7 +162,10 @@ export class ContainerMetadataSync {
   }
 
   async handleNetworkDisconnect(id: string, network: string): Promise<void> {
-    const container = this.index.disconnect(id, network)
+    await this.#describeAgain(this.index.disconnect(id, network))
+  }
+
+  async #describeAgain(container: InspectedContainer | undefined): Promise<void> {
     const labelled = container && this.#storedWorkloadOf(container)
     if (labelled) await this.#storeMetadataInLeases(container, labelled)
   }
@@ -164,14 +177,15 @@ export class ContainerMetadataSync {
   async markStopped(id: string): Promise<void> {
     this.containersToRetry.delete(id)
     this.#stoppingUntil.delete(id)
-    this.#sharedNamespaceWarnings?.set(id, undefined)
     await this.handleStateChange(id, { isRunning: false })
   }
 
   async handleContainerRemoved(id: string): Promise<void> {
     this.index.remove(id)
+    this.#changesDuringInspect.delete(id)
     await this.markStopped(id)
     this.#labelOrigins.delete(id)
+    await this.#describeAgain(this.index.byId(this.#members?.delete(id) ?? ''))
   }
 
   async handleStateChange(id: string, state: Partial<InspectedContainer>): Promise<void> {
@@ -234,9 +248,11 @@ export class ContainerMetadataSync {
       const latest = { ...container, ...changes }
       this.index.set(latest)
       await this.#storeMetadataInLeases(latest, labelled)
-    } else if (networkOwner && this.#sharedNamespaceWarnings) {
-      const { labels = [] } = await this.#separateLabelsByOrigin(container)
-      this.#sharedNamespaceWarnings.set(id, isRunning ? { name, networkOwner, labels } : undefined)
+    } else if (networkOwner && this.#members) {
+      const labelled = await this.#separateLabelsByOrigin(container)
+      if (isOutdated()) return isRunning
+      this.#members.set(id, { ...labelled, name, networkOwner })
+      await this.#describeAgain(this.index.byId(this.#members.ownerOf(id)))
     }
     return isRunning
   }
@@ -293,7 +309,10 @@ export class ContainerMetadataSync {
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
-      const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
+      const facts = withMemberLabels(
+        dockerWorkload(container, labelled, { ...endpoint, sideAddresses }),
+        this.#members?.of(container.id) ?? [],
+      )
       const isStopping = this.#stoppingUntil.has(container.id)
       const run = {
         state: notReadyReasonOf(container, { isStopping }),
@@ -311,13 +330,12 @@ export class ContainerMetadataSync {
         onMetadataStored(address.text)
       }
     }
-    this.#sharedNamespaceWarnings?.updateReport()
+    this.#members?.updateReport()
   }
 
-  #labelsOf(id: string): readonly Label[] | undefined {
+  #workloadOf(id: string): Workload | undefined {
     const container = this.index.byId(id)
-    const labelled = container && this.#storedWorkloadOf(container)
-    return labelled && (labelled.labels ?? [])
+    return container && this.#storedWorkloadOf(container)
   }
 
   #storedWorkloadOf({ endpoints }: InspectedContainer): Workload | undefined {

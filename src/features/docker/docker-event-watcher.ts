@@ -276,6 +276,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     switch (change.type) {
       case 'created':
         if (!hasWorkloadLabels(change.labels)) this.#newestPlainContainer = change.id
+        if (change.labels.has('starling.allow')) await this.#metadata.syncCreatedMember(change.id)
         return
       case 'container':
         await Promise.all([this.#nameEarly(change), this.#readContainer(change.id)])

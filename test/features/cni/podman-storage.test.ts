@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import { findPodmanGraphRoots } from '../../../src/features/cni/podman-storage.ts'
+import { findStorageDirectories } from '../../../src/features/cni/podman-storage.ts'
 import { directoryWithUnreadable } from '../../unreadable-files.ts'
 
 const usual = '/var/lib/containers/storage'
@@ -55,10 +55,10 @@ for (const [name, files, expected] of cases)
       mkdirSync(dirname(path), { recursive: true })
       writeFileSync(path, `[storage]\n${value ? '' : '# '}graphroot = "${value}"\n`)
     }
-    assert.deepEqual(await findPodmanGraphRoots(root.path), expected)
+    assert.deepEqual(await findStorageDirectories('graphroot', root.path), expected)
   })
 
 test('a file that cannot be read may name another directory', async (t) => {
   const root = directoryWithUnreadable(t, 'etc/containers/storage.conf')
-  await assert.rejects(findPodmanGraphRoots(root), { code: 'ELOOP' })
+  await assert.rejects(findStorageDirectories('graphroot', root), { code: 'ELOOP' })
 })

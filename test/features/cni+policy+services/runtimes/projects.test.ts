@@ -38,6 +38,14 @@ async function assertDropped(
   assert.equal(await machine.sh(script), 'status 143')
 }
 
+const untilClosed = (...call: Parameters<typeof assertDropped>): Promise<unknown> =>
+  until(`${call[2]} is closed`, () =>
+    assertDropped(...call).then(
+      () => true,
+      () => false,
+    ),
+  )
+
 async function problemsOf(machine: IsolatedMachine): Promise<string> {
   const { problems } = JSON.parse((await machine.tryScript('starling status --json')).stdout)
   return problems
@@ -167,21 +175,44 @@ test('projects', (t) =>
     })
 
     await t.test(
-      "name a label on a container in another one's network, while that runs",
+      "take starling.allow from a container in another one's network, and name its other labels",
       async () => {
         await compose(
           h2,
           'shop',
           'side',
-          "network_mode: container:shop-db-1\ncommand: [sleep, inf]\nlabels: ['starling.allow=blog']",
+          "network_mode: container:shop-db-1\ncommand: [sleep, inf]\nlabels: ['starling.allow=ops:80', 'starling.routes=10.8.0.0/24']",
         )
+        await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target: db })
         await until('status names it', async () =>
           /label-on-shared-network .*shop-side-1/.test(await problemsOf(h2)),
         )
-        await h2.sh('docker kill shop-side-1')
+        await h2.sh('docker rm -f shop-side-1')
         await until('the problem ends', async () => (await problemsOf(h2)) === '')
+        await untilClosed(h1, 'docker exec ops-backup-1', db)
       },
     )
+
+    await t.test('close an open container for the label of one that uses its network', async () => {
+      for (const runtime of ['docker', 'podman']) {
+        await h2.sh(
+          `${runtime} run -d --network starling --name owner ${webImage} sh -c '${serving}'`,
+        )
+        const target = await containerIpv4Address(h2, `${runtime} exec owner`)
+        await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target })
+        await h2.sh(
+          `${runtime} run -d --network container:owner --name between ${webImage} sleep inf
+          ${runtime} run -d --network container:between --name guest --label starling.allow=ops ${webImage} sleep inf`,
+        )
+        await untilClosed(h1, 'docker exec shop-web-1', target)
+        await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
+        await h2.sh(`${runtime} kill guest; ${runtime} rm guest`)
+        await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target })
+        await h2.sh(
+          `for each in between owner; do ${runtime} kill $each; ${runtime} rm $each; done`,
+        )
+      }
+    })
 
     await t.test("take podman's containers in, and its option as their label", async () => {
       await h2.sh(
@@ -214,31 +245,41 @@ test('projects', (t) =>
       await h2.sh('podman rm -f filed')
     })
 
-    await t.test("take the label of podman's pod, and name one on a member", async () => {
-      await h2.sh(`podman pod create --name pod --network starling --label starling.allow=ops \\
+    await t.test(
+      "take the label of podman's pod and of its members, and name others on a member",
+      async () => {
+        await h2.sh(`podman pod create --name pod --network starling --label starling.allow=ops \\
           --infra-image ${pauseImage} --cgroup-parent ${h2.controlGroup}
         podman run -d --pod pod --name same --label starling.allow=ops ${webImage} sleep inf
-        podman run -d --pod pod --name member --label starling.allow=shop ${webImage} sh -c '${serving}'`)
-      const target = await containerIpv4Address(h2, 'podman exec member')
-      await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
-      await assertDropped(h1, 'docker exec shop-web-1', target)
-      assert.match(
-        await until('status names it', async () => (await problemsOf(h2)) || undefined),
-        /^label-in-pod starling ignores its labels on member, which .*$/,
-      )
-      await h2.sh('podman kill member')
-      await until('the problem ends', async () => (await problemsOf(h2)) === '')
-      await h2.sh('podman pod rm -f --time 0 pod')
-    })
+        podman run -d --pod pod --name member --label starling.allow=shop --label starling.check=80 ${webImage} sh -c '${serving}'`)
+        const target = await containerIpv4Address(h2, 'podman exec member')
+        await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
+        await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target })
+        await assertDropped(h1, 'docker exec blog-web-1', target)
+        assert.match(
+          await until('status names it', async () => (await problemsOf(h2)) || undefined),
+          /^label-in-pod starling ignores all labels but starling.allow on member, which .*$/,
+        )
+        await h2.sh('podman rm -f --time 0 member')
+        await until('the problem ends', async () => (await problemsOf(h2)) === '')
+        await h2.sh('podman pod rm -f --time 0 pod')
+      },
+    )
 
     await t.test(
-      "name a container that podman's database lacks, and follow a drop-in to it",
+      "refuse a container that podman's database lacks, and follow a drop-in to it",
       async () => {
         // podman 5 reads no drop-ins, so it gets the directory as a flag.
         const moved = 'podman --root /var/lib/moved --runroot /run/moved --tmpdir /run/moved-tmp'
-        await h2.sh(`${moved} load --input '${images}'
-        ${moved} run -d --cgroup-parent ${h2.controlGroup} --network starling --name moved \\
+        const run = (network: string) =>
+          h2.sh(`${moved} run -d --replace --cgroup-parent ${h2.controlGroup} --network '${network}' --name moved \\
           --label starling.allow=ops ${webImage} sh -c '${serving}'`)
+        await h2.sh(`${moved} load --input '${images}'`)
+        await assert.rejects(
+          run('starling'),
+          /cannot find the container's labels: name podman's graphroot/,
+        )
+        await run('starling:starling.allow=*')
         await until('status names it', async () =>
           /^podman-database-missing .* labels of moved, /.test(await problemsOf(h2)),
         )

@@ -347,7 +347,8 @@ function isolationOf(
   const [lease] = leases
   const { workload = {} } = lease
   const project = encodeProjectName(workload)
-  const { labels: own = [], imageLabels = [] } = workload
+  const own = [...(workload.labels ?? []), ...(workload.memberLabels ?? [])]
+  const imageLabels = [...(workload.imageLabels ?? []), ...(workload.memberImageLabels ?? [])]
   const ignored = imageLabels.map(([key]) => key)
   const declaration = declarationOf(workload)
   const declared = declaration && policyOfNetworks(declaration, workload, groups)
