@@ -94,9 +94,17 @@ export async function addContainer(plan: ContainerPlan): Promise<DualStackContai
     ip -n ${outside} link set ${containerPort} master ${bridge} up
     ip link set eth0 ${linkOptions} up
     ip address add ${addresses[4]} dev eth0
-    ip address add ${addresses[6]} dev eth0 nodad
-    echo '${containerRules}' | iptables-restore`,
+    ip address add ${addresses[6]} dev eth0 nodad`,
   )
+  return finishContainer(namespace, addresses)
+}
+
+/** Gives a container that has its addresses the rules that Docker would. */
+export async function finishContainer(
+  namespace: string,
+  addresses: ByFamily<string>,
+): Promise<DualStackContainer> {
+  await runScript(namespace, `echo '${containerRules}' | iptables-restore`)
   const endpoint = (family: Family): Endpoint => ({
     address: addresses[family].replace(/\/.*/, ''),
     namespaceFile: `/run/netns/${namespace}`,

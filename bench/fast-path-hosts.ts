@@ -20,6 +20,7 @@ import {
   type DualStackContainer,
   type Family,
   families,
+  finishContainer,
 } from './docker-stand-in.ts'
 import type { ByHost } from './packets.ts'
 
@@ -108,14 +109,45 @@ export async function switchAllFeaturesOn({ first, near }: Hosts, program: strin
     await host.startAgent(flags, program)
     await waitForTables(host, ['policy'])
   }
-  const runtime = new CniRuntime(first)
-  const namespace = `${first.namespace}-service`
-  await runtime.install()
-  await addNamespace(namespace)
-  const args = 'IgnoreUnknown=1;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web;starling.address=auto'
-  await runtime.add({ id: 'web', ifname: 'eth0', netns: `/run/netns/${namespace}`, args })
+  await addJob(first, 'service', 'starling.address=auto')
   for (const host of [first, near])
     await waitForTables(host, ['dns', 'encrypt', 'fast', 'paths', 'services', 'tunnel'])
+}
+
+/** The label gives the hosts the same rules as a project of `starling compose`. */
+export const addIsolatedContainers = async (hosts: Hosts): Promise<ByHost<DualStackContainer>> => ({
+  first: await addJob(hosts.first, 'isolated', 'starling.allow=ops'),
+  near: await addJob(hosts.near, 'isolated', 'starling.allow=ops'),
+  far: await addJob(hosts.far, 'isolated', 'starling.allow=ops'),
+})
+
+async function addJob(host: LabHost, job: string, label: string): Promise<DualStackContainer> {
+  const runtime = new CniRuntime(host)
+  const namespace = `${host.namespace}-${job}`
+  await runtime.install()
+  await addNamespace(namespace)
+  const args = `IgnoreUnknown=1;NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=web;${label}`
+  const attachment = { id: job, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
+  const [four, six] = (await runtime.add(attachment, patienceMs)).ips
+  return finishContainer(namespace, { 4: four?.address ?? '', 6: six?.address ?? '' })
+}
+
+/** Resolves once each host's policy admits all `containers`, and trusts the mark that its forward table gives. */
+export async function waitForIsolation(
+  hosts: Hosts,
+  containers: ByHost<DualStackContainer>,
+): Promise<void> {
+  for (const { name, namespace } of Object.values(hosts)) {
+    const list = (table: string) =>
+      runInNamespace(namespace, 'nft', `list table inet starling-${table}`)
+    const isSettled = async () => {
+      const policy = await list('policy')
+      const [mark] = /ct mark \w+ accept/.exec(policy) ?? []
+      const admitsAll = Object.values(containers).every((each) => policy.includes(each[4].address))
+      return admitsAll && mark !== undefined && (await list('forward')).includes(mark)
+    }
+    await until(`${name} judges connections once`, isSettled, patienceMs, slowly)
+  }
 }
 
 function waitForTables({ namespace }: LabHost, parts: readonly string[]): Promise<unknown> {

@@ -6,6 +6,7 @@ import { countForwarded, type DualStackContainer, families } from './docker-stan
 import {
   addContainers,
   addHosts,
+  addIsolatedContainers,
   addLans,
   freezeAgents,
   freezeAgentsWithFlowtables,
@@ -14,6 +15,7 @@ import {
   startAgents,
   stopAgents,
   switchAllFeaturesOn,
+  waitForIsolation,
 } from './fast-path-hosts.ts'
 import { buildOverlay } from './overlay.ts'
 import {
@@ -31,7 +33,7 @@ import { buildStaticRoutes } from './static-routes.ts'
 /** Describes how to report the kernel's clock, which counts either real time or instructions. */
 export interface Clock {
   /** Starts the name of each figure. */
-  readonly quantity: string
+  quantityOf(thing: 'packet' | 'connection'): string
   readonly unit: Figure['unit']
   /** The reported value for a packet that takes a microsecond. */
   readonly unitsPerUs: number
@@ -53,11 +55,22 @@ const cases = paths.flatMap((path) =>
   families.flatMap((family) => loads.map((load) => ({ path, family, load }))),
 )
 
-type Case = (typeof cases)[number]
+const connections = paths.map((path) => ({ path, family: 4, load: 'connect' }) as const)
+
+type Case = (typeof cases | typeof connections)[number]
+
+/** The least that the other's cost divided by starling's should be. */
+interface Goals {
+  readonly swarm?: number
+  readonly staticRoutes?: number
+}
 
 const ratioMinByPath = { near: 1.65, far: 1.07 }
 /** A TCP packet may cost 5 % more than on static routes. */
 const ratioMinToStaticRoutes = 0.9524
+/** With isolation, a TCP packet on one LAN may cost 10 % more than on static routes, and a connection 19 %. */
+const ratiosMinWithIsolation = { tcp: 0.9091, connect: 0.84 }
+const allFeaturesPercentMax = 25
 const loopbackPercentMax = 9
 
 export async function measureTraffic(
@@ -80,9 +93,11 @@ export async function measureTraffic(
     {
       using _ = await freezeAgentsWithFlowtables(lab, hosts)
       for (const each of cases) {
-        const measure = () => compare(stage, each, 'fast path', ratioMinByPath[each.path.to])
+        const goals = { ...goalsOf(each), swarm: ratioMinByPath[each.path.to] }
+        const measure = () => compare(stage, each, 'fast path', goals)
         figures.push(...(await requireOffload(stage, each, measure)))
       }
+      for (const each of connections) figures.push(...(await compare(stage, each, 'fast path', {})))
       figures.push(...(await tollsOf(stage, 'fast path', loopbackPercentMax)))
     }
     await stopAgents(lab)
@@ -91,10 +106,23 @@ export async function measureTraffic(
     await startAgents(hosts, program, [])
     {
       using _ = await freezeAgents(lab)
-      for (const each of cases) figures.push(...(await compare(stage, each, 'no fast path')))
+      for (const each of [...cases, ...connections])
+        figures.push(...(await compare(stage, each, 'no fast path', goalsOf(each))))
       figures.push(...(await tollsOf(stage, 'no fast path', loopbackPercentMax)))
     }
-    print('the same among five nodes')
+    print('starling with isolation')
+    const isolated = { ...stage, starling: await addIsolatedContainers(hosts) }
+    await waitForIsolation(hosts, isolated.starling)
+    {
+      using _ = await freezeAgents(lab)
+      for (const each of [...cases, ...connections])
+        figures.push(...(await compare(isolated, each, 'isolated', goalsWithIsolation(each))))
+      figures.push(...(await tollsOf(stage, 'isolated')))
+    }
+    await stopAgents(lab)
+
+    print('starling among five nodes')
+    await startAgents(hosts, program, ['--isolate', 'off'])
     await growToFiveNodes(lab, hosts, program)
     {
       using _ = await freezeAgents(lab)
@@ -104,7 +132,7 @@ export async function measureTraffic(
     print('starling with all features')
     await switchAllFeaturesOn(hosts, program)
     using _ = await freezeAgents(lab)
-    return [...figures, ...(await tollsOf(stage, 'all features'))]
+    return [...figures, ...(await tollsOf(stage, 'all features', allFeaturesPercentMax))]
   } catch (error) {
     for (const host of lab.hosts) console.error(host.logTail())
     throw error
@@ -114,13 +142,19 @@ export async function measureTraffic(
 }
 
 const describe = ({ path, family, load }: Case): string =>
-  `${load.toUpperCase()} over IPv${family} ${path.text}`
+  `${load === 'connect' ? 'TCP' : load.toUpperCase()} over IPv${family} ${path.text}`
+
+const goalsOf = ({ load }: Case): Goals =>
+  load === 'tcp' ? { staticRoutes: ratioMinToStaticRoutes } : {}
+
+const goalsWithIsolation = ({ path, load }: Case): Goals =>
+  path.to === 'near' && load !== 'udp' ? { staticRoutes: ratiosMinWithIsolation[load] } : {}
 
 async function compare(
   { clock, bare, starling, swarm, byHand }: Stage,
   each: Case,
   condition: string,
-  ratioMin?: number,
+  goals: Goals,
 ): Promise<Figure[]> {
   const { path, family, load } = each
   const ways = [
@@ -131,14 +165,15 @@ async function compare(
     { from: await endpointOf(bare.first, family), to: await endpointOf(bare[path.to], family) },
   ]
   const [ours = [], theirs = [], manual = [], native = []] = await sample(load, ways, clock)
+  const quantity = clock.quantityOf(load === 'connect' ? 'connection' : 'packet')
   return [
-    figure(`${clock.quantity}, ${describe(each)}, ${condition}`, clock.unit, ours, {
+    figure(`${quantity}, ${describe(each)}, ${condition}`, clock.unit, ours, {
       against: { what: "Swarm's path", samples: theirs },
-      ...(ratioMin && { goal: { ratioMin } }),
+      ...(goals.swarm && { goal: { ratioMin: goals.swarm } }),
     }),
     figure('  the same', clock.unit, ours, {
       against: { what: 'static routes by hand', samples: manual },
-      ...(load === 'tcp' && { goal: { ratioMin: ratioMinToStaticRoutes } }),
+      ...(goals.staticRoutes && { goal: { ratioMin: goals.staticRoutes } }),
     }),
     figure('  the same', clock.unit, ours, { against: { what: 'host to host', samples: native } }),
   ]
@@ -161,7 +196,9 @@ async function tollsOf(
     for (const load of loads) {
       const [ours = [], theirs = []] = await sample(load, ways, clock)
       const percents = ours.map((cost, at) => 100 * (cost / (theirs[at] ?? Number.NaN) - 1))
-      const hasGoal = medianMax !== undefined && load === 'tcp' && place === 'on loopback'
+      const isCovered =
+        medianMax === allFeaturesPercentMax || (load === 'tcp' && place === 'on loopback')
+      const hasGoal = medianMax !== undefined && isCovered
       const what = `extra cost of ${load.toUpperCase()} ${place}, ${condition}`
       figures.push(figure(what, '%', percents, hasGoal ? { goal: { medianMax } } : {}))
     }

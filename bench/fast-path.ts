@@ -13,7 +13,7 @@ import { compilePackets, packetBytes } from './packets.ts'
 const emulatedVariable = 'BENCH_IS_EMULATED'
 
 const realTime: Clock = {
-  quantity: 'CPU time of 1,000 packets',
+  quantityOf: (thing) => `CPU time of 1,000 ${thing}s`,
   unit: 'ms',
   unitsPerUs: 1,
   repetitions: { rounds: 15, turns: 100 },
@@ -21,7 +21,7 @@ const realTime: Clock = {
 
 /** The emulated clock advances by a nanosecond for each instruction. It has little noise, so few samples suffice. */
 const instructions: Clock = {
-  quantity: 'instructions of a packet',
+  quantityOf: (thing) => `instructions of a ${thing}`,
   unit: 'count',
   unitsPerUs: 1_000,
   repetitions: { rounds: 5, turns: 7 },

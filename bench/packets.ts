@@ -4,8 +4,8 @@ import { compileCProgram } from '../simulations/lab/compiler.ts'
 import { ip } from '../simulations/lab/iproute.ts'
 import { run } from '../simulations/lab/programs.ts'
 
-/** `burst` sends UDP in one direction. The others exchange requests and answers. */
-export type Load = 'burst' | 'udp' | 'tcp'
+/** `burst` sends UDP in one direction. The others exchange requests and answers, and `connect` opens a connection for each. */
+export type Load = 'burst' | 'udp' | 'tcp' | 'connect'
 
 export interface Endpoint {
   readonly address: string

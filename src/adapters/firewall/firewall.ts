@@ -95,7 +95,7 @@ export function createFirewall({
       changed()
     },
   })
-  const tableWriter = createTableWriter(name, ownTables, managedTables)
+  const tableWriter = createTableWriter({ name, tables: ownTables, managed: managedTables, clock })
   /** False at first, because an earlier run may have left the table behind. */
   let isForwardTableAbsent = false
   let forwardState: ForwardTableState | undefined
@@ -261,6 +261,7 @@ export function createFirewall({
     async stop() {
       isStopped = true
       schedulePrespawn()
+      tableWriter.stop()
       managedTables.stop()
       await stopListening()
     },

@@ -83,6 +83,10 @@ export class ManagedNftTables {
     return outcome
   }
 
+  needsRepair(names: readonly string[]): boolean {
+    return this.#entries.get(names[0])?.table.needsRepair === true
+  }
+
   /** Returns the rule that another program keeps putting into the table, if any. */
   foreignRuleIn(names: readonly string[]): string | undefined {
     const recent = this.#repairsWithin(this.#entries.get(names[0]), contestPeriodMs)

@@ -67,6 +67,15 @@ export function singleAddressPrefix({ family, value, text }: Address): Prefix {
 export const contains = (outer: NumericPrefix, inner: NumericPrefix): boolean =>
   outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last
 
+/** Returns the smallest prefix that contains all of `prefixes`, which must be of one family. */
+export function enclosingPrefix([some, ...others]: readonly Prefix[]): Prefix | undefined {
+  if (!some) return undefined
+  let around = some
+  for (const each of others)
+    while (!contains(around, each)) around = prefix(some.family, some.first, around.length - 1)
+  return around
+}
+
 export const overlaps = (a: Prefix, b: Prefix): boolean =>
   a.family === b.family && a.first <= b.last && b.first <= a.last
 

@@ -27,7 +27,7 @@ import { NftablesListener } from '../../../src/adapters/netlink/nftables-listene
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import type { DesiredMasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
-import { hostChainBases, type NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
+import { hostChains, type NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/tables.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/tunnel-guard.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
@@ -245,7 +245,7 @@ function guard(): void {
       carrier: tunnelGuardTable,
       contents: ({ rule }) => ({
         sets: [],
-        chains: [{ name: 'own', base: hostChainBases.input, rules: [rule] }],
+        chains: [{ ...hostChains.input, rules: [rule] }],
         marker: /dport 9/,
       }),
     }
@@ -265,6 +265,44 @@ function guard(): void {
     assert.equal(sh('nft list chains').match(/hook input/g)?.length, 1)
     await port.reconcile({ resource: 'tenant', table: tenant, desired: undefined })
     assert.doesNotMatch(sh('nft list ruleset'), /dport 9 |tenant/)
+  })
+
+  test("leaves a tenant's rules in some table, whichever write fails", async () => {
+    const tenant: NftTableDefinition<object> = {
+      name: 'tenant',
+      suffix: '-tenant',
+      part: 'tenant',
+      carrier: tunnelGuardTable,
+      contents: () => ({
+        sets: [],
+        chains: [{ ...hostChains.input, rules: ['th dport 9 drop'] }],
+        marker: /dport 9/,
+      }),
+    }
+    const { guard } = letting(['10.9.0.1', '172.16.4.0/22'])
+    for (let firstFailure = 0; firstFailure < 8; firstFailure += 1) {
+      sh('nft flush ruleset')
+      let writes = 0
+      // A failed update is tried again as a rewrite, and then as a replacement.
+      const isFailing = () => writes++ >= firstFailure && writes <= firstFailure + 3
+      const port = started(
+        (...words) => (isFailing() ? runProgram(['false']) : runProgram(...words)),
+        [tunnelGuardTable, tenant],
+      )
+      let isWritten = false
+      for (const desired of [guard, guard, undefined, undefined, guard]) {
+        const [, { error }] = await Promise.all([
+          port.reconcile({ resource: 'guard', table: tunnelGuardTable, desired }),
+          desired
+            ? port.reconcile({ resource: 'tenant', table: tenant, desired: {} })
+            : { error: 'not asked' },
+        ])
+        isWritten ||= error === undefined
+        if (isWritten)
+          assert.match(sh('nft list ruleset'), /dport 9 /, `from write ${firstFailure}`)
+      }
+      await port.stop()
+    }
   })
 
   test('is restored, and removed without a tunnel', async () => {

@@ -2,6 +2,7 @@
 
 import { type Address, addressBitLength, type Family } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
+import { addressPrechecks } from './prechecks.ts'
 import {
   families,
   type NftTableContents,
@@ -77,7 +78,10 @@ function buildActivityTable({
         rules: [
           'oif "lo" accept',
           ...directions.flatMap(({ name, address }) =>
-            groups.map((group) => `${expressionsFor(group, address).match} jump record-${name}`),
+            addressPrechecks(
+              address,
+              groups.flatMap(({ within }) => within),
+            ).map((match) => `${match} jump record-${name}`),
           ),
         ],
       },

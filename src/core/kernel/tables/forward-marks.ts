@@ -1,6 +1,6 @@
 /** The chains of the forward table that pass its verdicts on to starling's rules in other programs' chains. */
 
-import type { NftTableChain } from './table.ts'
+import type { NftTableChain, NftTableContents } from './table.ts'
 
 /**
  * The values of a mark's highest byte. A packet with the `early` mark is accepted ahead of the operator's rules. One
@@ -31,20 +31,48 @@ type MarkChains = Record<'marking' | 'bases', NftTableChain[]>
 const marks = ['early', 'late'] as const
 const forwardBase = `type filter hook forward priority ${markingPriority}`
 
+/** A chain with this base has dropped its packets before the forward table marks their connections. */
+export const beforeMarking = `type filter hook forward priority ${markingPriority - 1}`
+
+const connectionMark = (mark: ForwardMark, digest: number): string =>
+  formatMark(forwardMarks.connection[mark] + (digest & ~forwardMarks.mask))
+
+const acceptMarked = (digest: number): string[] =>
+  marks.map((mark) => `ct mark ${connectionMark(mark, digest)} accept`)
+
+/** Returns the forward table with marks that also say which write of another table has let the connection through. */
+export function markingInEpoch(forward: NftTableContents, epoch: number): NftTableContents {
+  if (forward.digest === undefined) return forward
+  const renewed = Object.values(connectionMarkChains(forward.digest ^ epoch)).flat()
+  const chains = forward.chains.map((old) => renewed.find(({ name }) => name === old.name) ?? old)
+  return { ...forward, chains }
+}
+
+export const skippingMarkedConnections = (
+  table: NftTableContents,
+  digest: number,
+): NftTableContents => ({
+  ...table,
+  chains: table.chains.map((chain) =>
+    chain.base === beforeMarking
+      ? { ...chain, rules: [...acceptMarked(digest), ...chain.rules] }
+      : chain,
+  ),
+})
+
 /**
  * The lower bytes of a connection's mark are a digest of the sets and rules by which it was judged. So any change of
  * those outdates all marks in the same transaction, and each connection's next packet is judged again.
  */
 export function connectionMarkChains(digest: number): MarkChains {
-  const current = (mark: ForwardMark) =>
-    formatMark(forwardMarks.connection[mark] + (digest & ~forwardMarks.mask))
   const ours = marks.map((mark) => nftMatchForMark(mark, 'connection'))
   return {
     marking: marks.map((name) => ({
       name,
       rules: [
         ...['ct mark 0', ...ours].map(
-          (match) => `ct state new,established ${match} ct mark set ${current(name)} accept`,
+          (match) =>
+            `ct state new,established ${match} ct mark set ${connectionMark(name, digest)} accept`,
         ),
         // The packet has no connection of its own, or another program has marked that.
         `${ruleToMarkPacket(name)} accept`,
@@ -55,7 +83,7 @@ export function connectionMarkChains(digest: number): MarkChains {
         name: 'forward',
         base: forwardBase,
         rules: [
-          ...marks.map((mark) => `ct mark ${current(mark)} accept`),
+          ...acceptMarked(digest),
           'jump judge',
           ...ours.map((match) => `${match} ct mark set 0`),
         ],

@@ -110,15 +110,16 @@ function buildForwardTable(state: ForwardTableState): NftTableContents {
     judgeChain(state),
   ]
   const premises = [...sets.map(({ elements }) => elements), ...judging.map(({ rules }) => rules)]
+  const digest =
+    state.markCarrier === 'connection' ? fnv1aWithFinalizer(premises.join('\n')) : undefined
   const { marking, bases } =
-    state.markCarrier === 'connection'
-      ? connectionMarkChains(fnv1aWithFinalizer(premises.join('\n')))
-      : packetMarkChains(usedPacketMarks(state))
+    digest === undefined ? packetMarkChains(usedPacketMarks(state)) : connectionMarkChains(digest)
   return {
     sets: [...sets, ...(limitsStrangers(state) ? buildRefusalSets() : [])],
     chains: [...marking, ...judging, ...bases, ...firewalldChains(state), ...entryChains(state)],
     marker: / goto inbound$/m,
     bridge: state.bridge,
+    ...(digest !== undefined && { digest }),
   }
 }
 

@@ -1,14 +1,17 @@
 /** The kill switch: an nftables table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
 import type { Prefix } from '../../ip/prefix.ts'
+import { addressPrechecks } from './prechecks.ts'
 import {
   buildNftPrefixSets,
   families,
+  hostChains,
   type NftSetElements,
   type NftTableContents,
   type NftTableDefinition,
   nftKeywordByFamily,
 } from './table.ts'
+import { tunnelGuardTable } from './tunnel-guard.ts'
 import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
 /**
@@ -44,6 +47,7 @@ export const killSwitchTable: NftTableDefinition<DesiredKillSwitchState> = {
   suffix: '-encrypt',
   part: 'kill-switch',
   enforces: 'encrypt',
+  carrier: tunnelGuardTable,
   contents: buildKillSwitchTable,
 }
 
@@ -57,7 +61,7 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
   // Bypass connection tracking only if both ends use `untrackedPort`. A different remote port suggests a peer behind
   // NAT, whose packets stay tracked.
   const untracked = (rule: string) =>
-    untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
+    untrackedPort ? [`th dport ${untrackedPort} udp sport ${untrackedPort} ${rule}`] : []
   const exemptInterfaces = ['lo', device, ...(bridge === '' ? [] : [bridge])]
     .map((link) => `"${link}"`)
     .join(', ')
@@ -66,6 +70,9 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
       (v) =>
         `${nftKeywordByFamily[v]} ${field} @covered${v} ${nftKeywordByFamily[v]} ${field} != @spared${v} counter drop`,
     )
+  const ifNear = (field: 'saddr' | 'daddr', prefixes: readonly Prefix[], chain: string) =>
+    addressPrechecks(field, prefixes).map((match) => `${match} goto ${chain}`)
+  const delivered = deliveries.map(({ prefix }) => prefix)
   return {
     sets: [
       ...buildTunnelSnatSets(killSwitch),
@@ -73,12 +80,8 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
     ],
     chains: [
       {
-        name: 'arriving',
-        // Run before NAT, while replies to masqueraded connections and requests to published ports are still addressed
-        // to the host. After NAT they are addressed to a container, and the rules below could drop them.
-        base: 'type filter hook prerouting priority -300',
+        name: 'check-arriving',
         rules: [
-          ...untracked('fib daddr type local notrack return'),
           `iifname { ${exemptInterfaces} } return`,
           ...dropRulesFor('saddr'),
           ...families.map(
@@ -88,10 +91,17 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
         ],
       },
       {
-        name: 'output',
-        base: 'type filter hook output priority -300',
-        rules: untracked('notrack'),
+        name: 'arriving',
+        // Run before NAT, while replies to masqueraded connections and requests to published ports are still addressed
+        // to the host. After NAT they are addressed to a container, and the rules could drop them.
+        base: 'type filter hook prerouting priority -300',
+        rules: [
+          ...untracked('fib daddr type local notrack return'),
+          ...ifNear('saddr', covered, 'check-arriving'),
+          ...ifNear('daddr', killSwitch.sources, 'check-arriving'),
+        ],
       },
+      ...(untrackedPort ? [{ ...hostChains.output, rules: untracked('notrack') }] : []),
       {
         name: 'forwarded',
         // Filter in the forward hook, because in postrouting these rules would also match WireGuard's own encrypted
@@ -103,8 +113,7 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
             : [],
       },
       {
-        name: 'leaving',
-        base: 'type filter hook postrouting priority 0',
+        name: 'check-leaving',
         rules: [
           ...untracked('iif 0 return'),
           `oifname { ${exemptInterfaces} } return`,
@@ -114,6 +123,11 @@ function buildKillSwitchTable(killSwitch: DesiredKillSwitchState): NftTableConte
           ),
           ...(pools.length > 0 ? unclaimedAddressDropRules(bridge) : []),
         ],
+      },
+      {
+        name: 'leaving',
+        base: 'type filter hook postrouting priority 0',
+        rules: ifNear('daddr', [...covered, ...delivered, ...pools], 'check-leaving'),
       },
       ...buildTunnelSnatChains(killSwitch),
     ],

@@ -1,43 +1,62 @@
 /**
- * Moves one table's filter rules into the base chains of another. Each filter chain costs every packet of the host as
- * much as three rules, and a rule cannot jump into another table.
+ * Moves the shared base chains of *tenant* tables into their *carrier*. Each filter chain costs every packet of the host
+ * as much as three rules, and a rule cannot jump into another table.
  */
 
 import {
-  hostChainBases,
+  hostChains,
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
 } from './table.ts'
 
-/** The `tenant` has its filter rules run by the chains of the `carrier`. */
-export type TableRole = 'carrier' | 'tenant'
+/** Returns the tenant's shared base chains, with all chains and sets that they use. */
+export function sharedObjectsOf({ sets, chains }: NftTableObjects): NftTableObjects {
+  const shared = new Set(chains.filter(({ isShared }) => isShared))
+  // The loop also visits the chains that it adds.
+  for (const { rules } of shared)
+    for (const target of chains)
+      if (rules.some((rule) => rule.endsWith(`jump ${target.name}`))) shared.add(target)
+  const moved = chains.filter((chain) => shared.has(chain))
+  return { sets: setsUsedBy(moved, sets), chains: moved }
+}
+
+/** Returns what stays in a tenant's table while the carrier runs its shared chains. */
+export function withoutSharedObjects(tenant: NftTableContents): NftTableContents {
+  const shared = sharedObjectsOf(tenant)
+  const chains = tenant.chains.filter((chain) => !shared.chains.includes(chain))
+  const stillUsed = setsUsedBy(chains, shared.sets)
+  const sets = tenant.sets.filter((set) => !shared.sets.includes(set) || stillUsed.includes(set))
+  return { ...tenant, sets, chains }
+}
 
 /**
- * Base chains of the same hook and priority become one, in which the carrier's rules come first, so those must
- * not end the chain for the tenant's packets. The tenant keeps its NAT chains, which see only the first packet of a connection. The two tables must not use the same names.
+ * Base chains of the same hook become one, in which the carrier's rules come first. No table's rules may end the chain
+ * for another's packets, and the tables must not use the same names otherwise.
  */
-export function shareChains({
-  carrier,
-  tenant,
-}: Record<TableRole, NftTableContents>): Record<TableRole, NftTableContents> {
-  const moved = objectsOfChainType(tenant, 'filter')
-  const added = moved.chains.filter((chain) => !counterpartOf(chain, carrier))
-  const joined = carrier.chains.flatMap((chain) => {
-    const other = counterpartOf(chain, moved)
-    return other ? joinChains(chain, other.rules) : chain
-  })
+export function carry(
+  carrier: NftTableContents,
+  tenants: readonly NftTableObjects[],
+): NftTableContents {
+  const all = [carrier, ...tenants]
+  const byName = Map.groupBy(
+    all.flatMap(({ chains }) => chains),
+    ({ name }) => name,
+  )
   return {
-    carrier: { ...carrier, sets: [...carrier.sets, ...moved.sets], chains: [...added, ...joined] },
-    tenant: { ...tenant, ...objectsOfChainType(tenant, 'nat'), marker: /\b[ds]nat / },
+    ...carrier,
+    sets: all.flatMap(({ sets }) => sets),
+    chains: [...byName.values()].flatMap(([first, ...others]) =>
+      first && others.length > 0 ? joinChains(first, others) : (first ?? []),
+    ),
   }
 }
 
 /** Every forwarded packet passes `prerouting`. One comparison with the bits that all its ports share gets most past it. */
-function joinChains(chain: NftTableChain, ofTenant: readonly string[]): NftTableChain[] {
-  const rules = [...chain.rules, ...ofTenant]
+function joinChains(chain: NftTableChain, others: readonly NftTableChain[]): NftTableChain[] {
+  const rules = [chain, ...others].flatMap((each) => each.rules)
   const ports = rules.map((rule) => Number(/^th dport (\d+) /.exec(rule)?.[1]))
-  if (chain.base !== hostChainBases.prerouting || ports.some(Number.isNaN))
+  if (chain.name !== hostChains.prerouting.name || ports.some(Number.isNaN))
     return [{ ...chain, rules }]
   const [first = 0] = ports
   const mask = ports.reduce((common, port) => common & ~(port ^ first), 0xffff)
@@ -48,25 +67,10 @@ function joinChains(chain: NftTableChain, ofTenant: readonly string[]): NftTable
   ]
 }
 
-const counterpartOf = (
-  { base }: NftTableChain,
-  table: NftTableObjects,
-): NftTableChain | undefined =>
-  base === undefined ? undefined : table.chains.find((other) => other.base === base)
-
-/** Returns the base chains of this type, with all chains and sets that they use. */
-function objectsOfChainType(
-  { sets, chains }: NftTableObjects,
-  type: 'filter' | 'nat',
-): NftTableObjects {
-  const used = new Set(chains.filter(({ base }) => base?.startsWith(`type ${type} `)))
-  // The loop also visits the chains that it adds.
-  for (const { rules } of used)
-    for (const target of chains)
-      if (rules.some((rule) => rule.endsWith(`jump ${target.name}`))) used.add(target)
-  const words = new Set([...used].flatMap(({ rules }) => rules.join(' ').split(' ')))
-  return {
-    sets: sets.filter(({ name }) => words.has(`@${name}`)),
-    chains: chains.filter((chain) => used.has(chain)),
-  }
+function setsUsedBy(
+  chains: readonly NftTableChain[],
+  sets: NftTableObjects['sets'],
+): NftTableObjects['sets'] {
+  const words = new Set(chains.flatMap(({ rules }) => rules.join(' ').split(' ')))
+  return sets.filter(({ name }) => words.has(`@${name}`))
 }

@@ -34,8 +34,10 @@ export interface NftTableDefinition<State = unknown> {
    * it does not outlive the agent.
    */
   readonly hasOwner?: true
-  /** The table whose chains run this table's filter rules while both exist. It can carry only one other table. */
+  /** The table that runs this table's shared chains while both exist. */
   readonly carrier?: NftTableDefinition
+  /** Set for the one table whose chains at `beforeMarking` need not see a connection again once it has its mark. */
+  readonly judgesConnections?: true
   contents(state: State): NftTableContents
 }
 
@@ -55,6 +57,8 @@ export interface NftTableContents extends NftTableObjects {
    * updated in the same transaction as the main table.
    */
   readonly frames?: NftTableObjects
+  /** Set if the table marks connections: a digest of the sets and rules that judge them. */
+  readonly digest?: number
 }
 
 export interface NftTableObjects {
@@ -79,16 +83,22 @@ export interface NftTableChain {
   readonly name: string
   /** The type, hook and priority of a base chain. They cannot change while the chain exists. */
   readonly base?: string
+  /** Set for the chains of `hostChains`, which a table hands to its carrier. */
+  readonly isShared?: true
   readonly rules: readonly string[]
 }
 
-/** The base chains that two tables share. Every packet of the host passes them, so each rule starts with a cheap test. */
-export const hostChainBases = {
-  prerouting: 'type filter hook prerouting priority -300',
+/** The base chains that tables share. Every packet of the host passes them, so each rule starts with a cheap test. */
+export const hostChains = {
+  prerouting: {
+    name: 'prerouting',
+    base: 'type filter hook prerouting priority -300',
+    isShared: true,
+  },
   /** After the operator's rules. */
-  input: 'type filter hook input priority 300',
+  input: { name: 'local-in', base: 'type filter hook input priority 300', isShared: true },
   /** Before the operator's rules in the table `raw`. */
-  output: 'type filter hook output priority -302',
+  output: { name: 'local-out', base: 'type filter hook output priority -302', isShared: true },
 } as const
 
 export const families = [4, 6] as const

@@ -7,7 +7,7 @@ import { type Address, addressBitLength } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
-  hostChainBases,
+  hostChains,
   isInterfaceNameUsableInRules,
   type NftTableChain,
   type NftTableContents,
@@ -83,11 +83,7 @@ function filterChains({ port, isTracked, nextHops = [] }: TunnelGuardConfig): Nf
     ...nextHops.map(({ family, text }) => `${nftKeywordByFamily[family]} daddr ${text}`),
     'fib daddr type local',
   ]
-  const output = {
-    name: 'local-out',
-    base: hostChainBases.output,
-    rules: [`${toPort} meta l4proto udp notrack accept`],
-  }
+  const output = { ...hostChains.output, rules: [`${toPort} meta l4proto udp notrack accept`] }
   return [
     {
       name: 'arriving',
@@ -110,8 +106,8 @@ function filterChains({ port, isTracked, nextHops = [] }: TunnelGuardConfig): Nf
         `udp dport ${port} drop`,
       ],
     },
-    { name: 'prerouting', base: hostChainBases.prerouting, rules: [`${toPort} goto arriving`] },
-    { name: 'local-in', base: hostChainBases.input, rules: [`${toPort} goto guard`] },
+    { ...hostChains.prerouting, rules: [`${toPort} goto arriving`] },
+    { ...hostChains.input, rules: [`${toPort} goto guard`] },
     ...(isTracked ? [] : [output]),
   ]
 }

@@ -9,7 +9,7 @@ import { clusterNameserverByFamily } from '../../../core/addresses/dns-names.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import {
   families,
-  hostChainBases,
+  hostChains,
   type NftTableChain,
   type NftTableContents,
   type NftTableDefinition,
@@ -106,7 +106,7 @@ function buildRedirectTable(redirect: DnsRedirectConfig): NftTableContents {
       },
     ],
     chains: [...failoverChains, ...natChains(redirect), ...portRewriteChains, outputChain],
-    marker: /udp dport set \d+$/m,
+    marker: /\bdnat /,
     bridge: redirect.bridge,
   }
 }
@@ -128,8 +128,7 @@ const failoverChains: readonly NftTableChain[] = [
     ),
   },
   {
-    name: 'prerouting',
-    base: hostChainBases.prerouting,
+    ...hostChains.prerouting,
     rules: [`${dnsQueryMatch} ${fromContainer} jump dns-failover`],
   },
 ]
@@ -192,7 +191,7 @@ const portRewriteChains: readonly NftTableChain[] = [
         `${protocol} dport 53 ${nftKeywordByFamily[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
     ),
   },
-  { name: 'local-in', base: hostChainBases.input, rules: ['th dport 53 jump dns-to-agent'] },
+  { ...hostChains.input, rules: ['th dport 53 jump dns-to-agent'] },
   {
     name: 'dns-from-agent',
     rules: [
@@ -224,8 +223,7 @@ const portRewriteChains: readonly NftTableChain[] = [
 
 /** Every outgoing packet traverses this chain, so each rule starts with the cheapest possible test. */
 const outputChain: NftTableChain = {
-  name: 'local-out',
-  base: hostChainBases.output,
+  ...hostChains.output,
   rules: [`${dnsQueryMatch} jump dns-failover`, `${mayComeFromAgent} jump dns-from-agent`],
 }
 

@@ -21,5 +21,6 @@ export const policyTable: NftTableDefinition<DesiredPolicyTable> = {
   frames: 'bridge',
   filtersBridge: true,
   enforces: 'isolate',
+  judgesConnections: true,
   contents: ({ contents }) => contents,
 }

@@ -5,6 +5,7 @@ import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
+  hostChains,
   type NftTableChain,
   type NftTableContents,
   type NftTableObjects,
@@ -46,6 +47,11 @@ interface LanAddressRuleInputs {
 /** The DSCP value that marks the packets of the agent's TCP readiness checks. RFC 2474 reserves it for local use. */
 export const dscpOfReadinessChecks = 0x37
 
+/** One test for both families: that value sets these two bits of either header. */
+const mayBeReadinessCheck = '@nh,8,8 & 0xc0 == 0xc0'
+/** The bits that no type or code of the ICMP messages below has. Other headers have their source port there. */
+const mayBeIcmpError = '@th,0,32 & 0x70fc0000 == 0'
+
 export function buildServiceRules(inputs: ServiceRuleInputs): NftTableContents {
   const perFamily = inputs.families.map((family) => buildFamilyRules(inputs, family))
   const chain = (name: keyof RulesByChain, base: string, as: string = name): NftTableChain => ({
@@ -53,6 +59,10 @@ export function buildServiceRules(inputs: ServiceRuleInputs): NftTableContents {
     base: `type ${base}`,
     rules: perFamily.flatMap(({ rules }) => rules[name]),
   })
+  const ownPackets = [
+    `${mayBeReadinessCheck} jump readiness_checks`,
+    `${mayBeIcmpError} jump own_errors`,
+  ]
   const chains: NftTableChain[] = [
     // Reject TCP with a reset, because ICMP errors are rate-limited. Drop invalid packets, because a reset could kill a
     // healthy connection.
@@ -65,12 +75,23 @@ export function buildServiceRules(inputs: ServiceRuleInputs): NftTableContents {
       // Priority -105 runs the service DNAT rules before the DNAT rules for published ports. The order matters,
       // because the first NAT rule that matches a flow wins.
       chain('destination', `nat hook ${hook} priority -105`, hook),
-      chain('refusal', `filter hook ${hook} priority -90`, `${hook}_refusal`),
+      // A NAT chain costs a running connection nothing, and this one runs only if no other has translated the address.
+      chain('refusal', `nat hook ${hook} priority -90`, `${hook}_unserved`),
     ]),
     chain('source', 'nat hook postrouting priority 94'),
-    chain('errors', 'filter hook postrouting priority 0'),
+    { name: 'irregular', rules: perFamily.flatMap(({ rules }) => rules.irregular) },
+    {
+      name: 'forward',
+      base: 'type filter hook forward priority 0',
+      rules: ['ct state invalid,related,untracked goto irregular'],
+    },
     chain('arriving', 'filter hook input priority -10'),
-    chain('leaving', 'filter hook output priority -310'),
+    { name: 'own_errors', rules: perFamily.flatMap(({ rules }) => rules.ownErrors) },
+    { name: 'readiness_checks', rules: perFamily.flatMap(({ rules }) => rules.checks) },
+    // Without a bridge, the rules use a set that changes with each backend, which must not burden the carrier.
+    inputs.bridge
+      ? { ...hostChains.output, rules: ownPackets }
+      : { name: 'leaving', base: 'type filter hook output priority -310', rules: ownPackets },
   ]
   return {
     sets: perFamily.flatMap(({ sets }) => sets),
@@ -88,7 +109,7 @@ const icmpKeywords = {
 } as const
 
 type RulesByChain = Record<
-  'destination' | 'refusal' | 'source' | 'errors' | 'arriving' | 'leaving',
+  'destination' | 'refusal' | 'source' | 'irregular' | 'arriving' | 'ownErrors' | 'checks',
   string[]
 >
 
@@ -141,6 +162,10 @@ function buildFamilyRules(
   const { icmp, redirect, noWay } = icmpKeywords[v]
   // Without a bridge, the containers' interfaces are unknown. The hairpin set pairs each backend with itself.
   const toBackend = inputs.bridge ? `oifname "${inputs.bridge}"` : `${to} . ${to} @hairpin${v}`
+  // Drop ICMP unreachable errors for connections that are not established yet. If a backend's host has died, the
+  // client then keeps retrying, and reaches another backend once the dead one is removed.
+  const dropEarlyErrors = `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`
+  const refusal = `${to} @ranges${v} goto refuse`
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
@@ -148,7 +173,7 @@ function buildFamilyRules(
       `${to} vmap @services${v}`,
       ...ifLan(`${to} @lan${v} fib daddr type local goto lan${v}`),
     ],
-    refusal: [`${to} @ranges${v} goto refuse`],
+    refusal: [refusal],
     source: [
       // Masquerade this host's own connections to a service's LAN address. When the host holds the LAN address, the
       // kernel also picks it as the source, so the connection would seem to come from the service.
@@ -161,14 +186,13 @@ function buildFamilyRules(
         `ct status dnat ct original ${to} ${destinationSet} snat ${nftKeywordByFamily[v]} to ${from} map @sides${v}`,
       ]),
     ],
-    // Drop ICMP unreachable errors for connections that are not established yet. If a backend's host has died, the
-    // client then keeps retrying, and reaches another backend once the dead one is removed.
-    errors: [
-      `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`,
-    ],
+    irregular: [dropEarlyErrors, refusal],
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
-    leaving: [
-      ...(backends.length > 0 ? [`${toBackend} ${icmp} type ${redirect} drop`] : []),
+    ownErrors: [
+      dropEarlyErrors,
+      ...(backends.length > 0 ? [`${icmp} type ${redirect} ${toBackend} drop`] : []),
+    ],
+    checks: [
       // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
       // application never sees the connection. The mask leaves out the flags that accurate ECN sets in that packet.
       `${nftKeywordByFamily[v]} dscp ${dscpOfReadinessChecks} ${toBackend} tcp flags & (fin | syn | rst | ack) == ack drop`,

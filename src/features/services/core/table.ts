@@ -4,6 +4,7 @@
  */
 
 import type { NftTableContents, NftTableDefinition } from '../../../core/kernel/tables/table.ts'
+import { tunnelGuardTable } from '../../../core/kernel/tables/tunnel-guard.ts'
 
 /**
  * An nftables table's desired state. `revision` must be the first property, so that a deep comparison finds a
@@ -20,6 +21,7 @@ export const servicesTable: NftTableDefinition<TableContentsWithRevision> = {
   part: 'service addresses',
   frames: 'bridge',
   isUrgent: true,
+  carrier: tunnelGuardTable,
   contents: ({ contents }) => contents,
 }
 

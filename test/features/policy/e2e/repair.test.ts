@@ -23,7 +23,8 @@ test('the rules of network policy', (t) =>
     })
 
     await t.test('are written again by resync, which keeps the count of drops', async () => {
-      const handles = () => runShellCommand(host, 'nft -as list chain inet starling-policy ingress')
+      const handles = () =>
+        runShellCommand(host, 'nft -as list chain inet starling-policy forward_ingress')
       const dropped = async () =>
         (await fetchContainerPolicy(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
       const before = await handles()

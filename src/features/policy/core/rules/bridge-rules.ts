@@ -29,6 +29,9 @@ import {
 
 const markVerifiedAndAccept = `meta mark set meta mark | ${verifiedSourceFwmark} accept`
 
+/** The kernel searches a set of a fixed size faster. A bridge has at most 1,023 ports. */
+const addressesPerBridgeMax = 8_192
+
 /**
  * Matches a new container by its MAC and IP address instead of its bridge port. Docker starts a container as soon as
  * the port exists, so it may send before the agent has found that port.
@@ -187,12 +190,12 @@ function portSets({ containers, trustedPorts }: PolicyRuleInputs): NftTableObjec
     return [
       makeNftSet(
         `sources${v}`,
-        `ifname . ether_addr . ${type}`,
+        `ifname . ether_addr . ${type}; size ${addressesPerBridgeMax}`,
         own.map((each) => `${each.port} . ${each.mac} . ${each.address}`),
       ),
       makeNftSet(
         `targets${v}`,
-        `ifname . ${type}`,
+        `ifname . ${type}; size ${addressesPerBridgeMax}`,
         own.map(({ port, address }) => `${port} . ${address}`),
       ),
       makeNftSet(
@@ -225,7 +228,12 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
   return [
     {
       name: 'advertisement',
-      rules: ['@th,64,16 0xfe80 return', 'iifname vmap @advertisers', 'drop'],
+      rules: [
+        'icmpv6 type != nd-neighbor-advert drop',
+        '@th,64,16 0xfe80 return',
+        'iifname vmap @advertisers',
+        'drop',
+      ],
     },
     {
       name: 'other_source',
@@ -252,8 +260,7 @@ function buildSourceChains(layout: PolicyRuleInputs): NftTableChain[] {
       rules: [
         ...(layout.detour ? ['meta pkttype other jump detour'] : []),
         `iifname . ether saddr . ip saddr @sources4 ${markVerifiedAndAccept}`,
-        'icmpv6 type { nd-router-advert, nd-redirect } iifname @pinned drop',
-        'icmpv6 type nd-neighbor-advert iifname @pinned jump advertisement',
+        'icmpv6 type { nd-router-advert, nd-neighbor-advert, nd-redirect } iifname @pinned jump advertisement',
         `iifname . ether saddr . ip6 saddr @sources6 ${markVerifiedAndAccept}`,
         'iifname @pinned goto other_source',
         `iifname @trusted meta protocol { ip, ip6 } ${markVerifiedAndAccept}`,

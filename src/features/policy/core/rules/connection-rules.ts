@@ -2,11 +2,12 @@
  * Generates the nftables rules that decide which connections are allowed.
  *
  * The rules read the client and server from conntrack, which has the addresses after DNAT and is the same for both
- * directions. So every packet is checked, not just the first, and revoking a permission also cuts existing connections.
+ * directions. So any packet can stand for its connection, and revoking a permission also cuts existing connections.
  */
 
 import type { Family } from '../../../../core/ip/address.ts'
 import { contains, outermostPrefixes } from '../../../../core/ip/prefix.ts'
+import { beforeMarking } from '../../../../core/kernel/tables/forward-marks.ts'
 import { memoizePerHashBucket } from '../../../../core/kernel/tables/parts.ts'
 import {
   buildNftPrefixSets,
@@ -184,12 +185,11 @@ function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
   const { bridge, uplink, pools } = layout
   const otherAddresses = mapSecondaryAddressesToPrimary(layout).map(({ gateway }) => gateway)
   const notUplink =
-    uplink !== '' && isInterfaceNameUsableInRules(uplink) ? ` iifname != "${uplink}"` : ''
+    uplink !== '' && isInterfaceNameUsableInRules(uplink) ? `iifname != "${uplink}" ` : ''
   return [
     {
       name: 'from_bridge',
       rules: [
-        `meta mark & ${verifiedSourceFwmark} != 0 meta mark set meta mark & ${~verifiedSourceFwmark >>> 0} accept`,
         `${nftMatchForNdpAndMld} accept`,
         // Accept the host's own multicast, which loops back as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
@@ -197,9 +197,7 @@ function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
       ],
     },
     {
-      name: 'prerouting',
-      // Run right after conntrack, so that our packet mark is cleared before other programs' rules can see it.
-      base: 'type filter hook prerouting priority -199',
+      name: 'from_any_bridge',
       rules: [
         `iifname "${bridge}" goto from_bridge`,
         // Reverse path check: drop a packet with a container source address if it arrives on a bridge that does not
@@ -207,8 +205,17 @@ function buildSourceCheckChains(layout: PolicyRuleInputs): NftTableChain[] {
         // one network and reply on the other.
         ...pools.map(
           ({ family, text }) =>
-            `meta iifkind "bridge"${notUplink} ${nftKeywordByFamily[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
+            `${notUplink}${nftKeywordByFamily[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
         ),
+      ],
+    },
+    {
+      name: 'prerouting',
+      // Run right after conntrack, so that our packet mark is cleared before other programs' rules can see it.
+      base: 'type filter hook prerouting priority -199',
+      rules: [
+        `meta mark & ${verifiedSourceFwmark} != 0 iifname "${bridge}" meta mark set meta mark & ${~verifiedSourceFwmark >>> 0} accept`,
+        'meta iifkind "bridge" jump from_any_bridge',
         ...pools.flatMap(({ family, text }) => {
           const from = addressStringsOfFamily(family, otherAddresses).join(', ')
           const ends = `${nftKeywordByFamily[family]} saddr { ${from} } ${nftKeywordByFamily[family]} daddr ${text}`
@@ -296,10 +303,9 @@ function buildFilterChains(layout: PolicyRuleInputs, direction: PolicyDirection)
     ...served.map((family) => `${own(family)} @${isolationSetName(direction, family)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
-  const base = 'type filter hook forward priority 0'
   const toHost =
     direction === 'egress' && layout.mode === 'projects' ? [buildToHostChain(layout)] : []
-  return [untracked, { name: direction, base, rules }, ...toHost]
+  return [untracked, { name: `forward_${direction}`, base: beforeMarking, rules }, ...toHost]
 }
 
 /** As on an internal network of Docker, a container reaches its gateway, but no other address of its host. */
