@@ -131,7 +131,10 @@ async function checkExitNodeLeaksNothing({ lab, near, far }: UnderlayTestContext
     ip rule add priority 5270 lookup 52; ip -6 rule add priority 5270 lookup 52`,
   )
   await until('the kill switch drops packets in both families', async () => {
-    const rules = await runShellCommand(far.host, 'nft list chain inet starling-encrypt leaving')
+    const rules = await runShellCommand(
+      far.host,
+      'nft list chain inet starling-encrypt check-leaving',
+    )
     return (
       captured.plaintextCount > 0 ||
       rules.match(/"starling-w" ip6? daddr \S+ counter packets \d\d/g)?.length === 2

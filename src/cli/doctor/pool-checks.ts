@@ -4,9 +4,8 @@
  */
 
 import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
+import { dockerDefaultPools } from '../../core/ip/docker-pools.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { mainRoutingTableId } from '../../core/kernel/route.ts'
-import { dockerDefaultPools } from '../../core/routing/docker-reservations.ts'
 import { tunnelDeviceName, wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
 import {
@@ -117,12 +116,13 @@ function dropNestedRoutes(routes: readonly RouteOnHost[]): RouteOnHost[] {
 const countAddresses = (prefixes: readonly Prefix[]): bigint =>
   prefixes.reduce((sum, { first, last }) => sum + (last - first + 1n), 0n)
 
+/** The value of the setting `table` for the only routing table that Docker reads. */
+const mainTable = '254'
+
 function checkDockerPools({ docker, setup }: DoctorFacts): OneOrMoreFindings {
   return evaluateFactIfKnown(docker, 'Docker', ({ isThere, pools }) => {
     if (!isThere) return okFinding('no Docker is here')
-    // Docker reads only the main table.
-    const table = setup.valuesByKey.get('table') ?? mainRoutingTableId
-    if (!pools && Number(table) === mainRoutingTableId)
+    if (!pools && (setup.valuesByKey.get('table') ?? mainTable) === mainTable)
       return okFinding(
         "Docker has its default pools, in which the agent's routes keep it from other hosts' subnets",
       )

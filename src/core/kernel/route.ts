@@ -3,10 +3,10 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 
-/** Identifies a route within the table that the agent writes to. */
 /** The metric of the `unreachable` routes that show Docker a subnet. They have the scope `link`, and the lowest priority. */
 export const dockerReservationMetric = 0xff00_0001
 
+/** Identifies a route within the table that the agent writes to. */
 export interface RouteKey {
   readonly prefix: Prefix
   /** The route's priority in the kernel. The default is 0 for IPv4 and 1024 for IPv6. */

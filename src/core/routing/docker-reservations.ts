@@ -3,16 +3,8 @@
  * and ours have a gateway. So one subnet in each range that Docker would take gets a second route, which is never used.
  */
 
+import { dockerDefaultPools } from '../ip/docker-pools.ts'
 import { overlaps, type Prefix, prefix } from '../ip/prefix.ts'
-
-/** dockerd's default pools, and the length of the networks that it cuts from them. */
-export const dockerDefaultPools = [
-  { base: prefix(4, 0xac11_0000n, 16), length: 16 },
-  { base: prefix(4, 0xac12_0000n, 15), length: 16 },
-  { base: prefix(4, 0xac14_0000n, 14), length: 16 },
-  { base: prefix(4, 0xac18_0000n, 13), length: 16 },
-  { base: prefix(4, 0xc0a8_0000n, 16), length: 20 },
-]
 
 export const mayDockerTakeFrom = (range: Prefix): boolean =>
   dockerDefaultPools.some(({ base }) => overlaps(base, range))

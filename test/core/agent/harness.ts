@@ -21,7 +21,11 @@ import type {
   ResourceName,
   ResourceReconcileResult,
 } from '../../../src/core/kernel/resources.ts'
-import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
+import {
+  dockerReservationMetric,
+  type KernelChange,
+  type RouteChange,
+} from '../../../src/core/kernel/route.ts'
 import type { NftTableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { PeerProbeResult } from '../../../src/core/liveness/ring-failure-detector.ts'
 import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
@@ -278,10 +282,18 @@ export class TestHost {
     return this.effectsOfType('apply-routes').flatMap(({ changes }) => changes)
   }
 
-  /** The agent's own routes in the fake kernel, as `ip route` would print them. */
+  /** The subnets that have a second route, which only Docker looks at. */
+  get subnetsShownToDocker(): string[] {
+    return this.kernel.routes
+      .filter(({ metric }) => metric === dockerReservationMetric)
+      .map(({ prefix }) => prefix.text)
+      .sort()
+  }
+
+  /** The agent's other routes in the fake kernel, as `ip route` would print them. */
   get routes(): string[] {
     return this.kernel.routes
-      .filter(({ owned }) => owned)
+      .filter(({ owned, metric }) => owned && metric !== dockerReservationMetric)
       .map(({ prefix, target }) =>
         target.type === 'via' ? `${prefix.text} via ${target.nextHop.text}` : prefix.text,
       )

@@ -56,6 +56,13 @@ describe(`an agent among ${count} others`, () => {
     assert.deepEqual(host.claims, ['172.31.255.0/24'])
   })
 
+  it('shows Docker one subnet in each network that Docker could create', () => {
+    assert.deepEqual(
+      host.subnetsShownToDocker,
+      Array.from({ length: 15 }, (_, at) => `172.${17 + at}.0.0/24`),
+    )
+  })
+
   it('asks the kernel only about a new route and the subnet around it', () => {
     const before = host.effectsOfType('look-up-usage').length
     const entry = entryOf(7, 3)

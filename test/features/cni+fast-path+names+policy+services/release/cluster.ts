@@ -40,9 +40,12 @@ export const hosts = [
 const [h1, h2, h3] = hosts
 
 const flagsByHost = new Map([
-  [h1, '--encrypt on --masquerade --dns --dns-resolver none --allow-from 10.1.0.9/32'],
+  [
+    h1,
+    '--encrypt on --isolate off --masquerade --dns --dns-resolver none --allow-from 10.1.0.9/32',
+  ],
   [h2, '--encrypt on --isolate projects'],
-  [h3, '--open-forward --fast-path'],
+  [h3, '--isolate off --open-forward --fast-path'],
 ])
 
 export async function connectHosts(): Promise<void> {
@@ -153,7 +156,7 @@ export async function startContainers(): Promise<Map<string, Part>> {
         ),
     },
     isolation: {
-      row: '`isolate`',
+      row: 'isolation',
       host: h2,
       problem: /^policy/,
       works: async () => (await pings('api', db)) && !(await pings('guest', db)),

@@ -56,9 +56,9 @@ test(`a kernel ${hasIpv6 ? 'with' : 'without'} IPv6`, async (t) => {
 
   if (!hasIpv6)
     await t.test('an IPv6 pool gets one line', async () => {
-      for (const command of ['up', 'agent']) {
+      for (const command of [['up'], ['agent', '--admit-anyone']]) {
         const { exitCode, stdout, stderr } = await h1.cliInNamespace(
-          command,
+          ...command,
           '--pool',
           'fd00:10::/48',
         )
