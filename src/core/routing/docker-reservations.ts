@@ -4,19 +4,27 @@
  */
 
 import { dockerDefaultPools } from '../ip/docker-pools.ts'
-import { overlaps, type Prefix, prefix } from '../ip/prefix.ts'
+import { comparePrefixes, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 
-export const mayDockerTakeFrom = (range: Prefix): boolean =>
-  dockerDefaultPools.some(({ base }) => overlaps(base, range))
+export class DockerReservations {
+  /** The other hosts' subnets in each network that Docker may create, in ascending order. */
+  readonly #subnetsByNetwork = new Map<bigint, Prefix[]>()
 
-/** Returns the lowest of `subnets` in each network that Docker may create. */
-export function subnetsToReserve(subnets: readonly Prefix[]): Prefix[] {
-  const lowest = new Map<bigint, Prefix>()
-  for (const subnet of subnets) {
-    const pool = dockerDefaultPools.find(({ base }) => overlaps(base, subnet))
-    if (!pool) continue
-    const { first } = prefix(4, subnet.first, pool.length)
-    if (subnet.first <= (lowest.get(first) ?? subnet).first) lowest.set(first, subnet)
+  /** The lowest subnet in each of those networks. */
+  get subnets(): Prefix[] {
+    return [...this.#subnetsByNetwork.values()].flatMap(([lowest]) => lowest ?? [])
   }
-  return [...lowest.values()]
+
+  /** Records whether a subnet is routed to another host. Returns true if that changes `subnets`. */
+  update(subnet: Prefix, state: 'routed' | 'unrouted'): boolean {
+    const pool = dockerDefaultPools.find(({ base }) => overlaps(base, subnet))
+    if (!pool) return false
+    const { first } = prefix(4, subnet.first, pool.length)
+    const before = this.#subnetsByNetwork.get(first) ?? []
+    const after = before.filter(({ text }) => text !== subnet.text)
+    if (state === 'routed')
+      after.splice(after.findLastIndex((each) => comparePrefixes(each, subnet) < 0) + 1, 0, subnet)
+    this.#subnetsByNetwork.set(first, after)
+    return after[0] !== before[0]
+  }
 }

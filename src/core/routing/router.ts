@@ -15,7 +15,7 @@ import type { AgentContext } from '../step/agent-context.ts'
 import { BatchedWorkQueue } from '../step/batched-work-queue.ts'
 import { isDeepEqual } from '../step/equal.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
-import { mayDockerTakeFrom, subnetsToReserve } from './docker-reservations.ts'
+import { DockerReservations } from './docker-reservations.ts'
 import { EffectiveRouteChecker } from './effective-route-checker.ts'
 import type { KernelCacheInvalidator } from './kernel-cache-invalidator.ts'
 import { Rib } from './rib.ts'
@@ -49,10 +49,9 @@ export class Router {
   readonly #cluster: RouterDeps['cluster']
   /** Prefixes to re-evaluate because the host's state has changed. */
   readonly #reselectQueue: BatchedWorkQueue<Prefix>
+  readonly #dockerReservations = new DockerReservations()
   #reachableRevision = 0
   #nextHopsRevision = 0
-  /** The `reachableRevision` from which `wanted.shownToDocker` was computed. */
-  #shownRevision = 0
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
@@ -213,25 +212,11 @@ export class Router {
   flush(): void {
     const { questions, lost } = this.nextHops.takeLookupBatch()
     this.refreshRoutesVia(lost)
-    this.#showSubnetsToDocker()
     const changes = this.writer.takeChanges()
     if (changes.length > 0) this.#context.emit({ type: 'apply-routes', changes })
     if (questions.length > 0) this.#context.emit({ type: 'look-up-next-hops', questions })
     this.requestDumpIfDue()
     this.states.logNewProblems()
-  }
-
-  #showSubnetsToDocker(): void {
-    if (this.#shownRevision === this.#reachableRevision) return
-    this.#shownRevision = this.#reachableRevision
-    if (!this.#config.pools.some(({ prefix }) => mayDockerTakeFrom(prefix))) return
-    const shown = subnetsToReserve(
-      this.reachablePrefixes.filter((each) => this.locals.isInPools(each)),
-    )
-    if (isDeepEqual(shown, this.wanted.shownToDocker)) return
-    this.markUnannouncedDirty()
-    this.wanted.shownToDocker = shown
-    this.markUnannouncedDirty()
   }
 
   requestDumpIfDue(): void {
@@ -258,9 +243,19 @@ export class Router {
       this.states.forget(prefix)
       this.checks.forget(key)
     }
-    if (isRoutePermitted(after) !== isRoutePermitted(before)) this.#reachableRevision += 1
+    if (isRoutePermitted(after) !== isRoutePermitted(before)) {
+      this.#reachableRevision += 1
+      this.#showToDocker(prefix, isRoutePermitted(after) ? 'routed' : 'unrouted')
+    }
     this.kernel.clearFailure(key)
     this.#refreshRoute(prefix)
+  }
+
+  #showToDocker(prefix: Prefix, state: 'routed' | 'unrouted'): void {
+    if (!this.locals.isInPools(prefix) || !this.#dockerReservations.update(prefix, state)) return
+    this.markUnannouncedDirty()
+    this.wanted.shownToDocker = this.#dockerReservations.subnets
+    this.markUnannouncedDirty()
   }
 
   /** Queues the prefixes to have their routes selected again. The queue is processed in batches. */

@@ -44,11 +44,18 @@ describe(`an agent among ${count} others`, () => {
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, cluster.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
-  const filling = countExecutedBasicBlocks(() => {
-    for (let index = 0; index < count; index += 1) receive(entryOf(index, 1))
-    host.push({ type: 'seeds-are-self' })
-    cluster.settle()
-  })
+  const stepsByThird = [0, 1, 2].map((third) =>
+    countExecutedBasicBlocks(() => {
+      for (let at = 0; at < count / 3; at += 1) receive(entryOf((third * count) / 3 + at, 1))
+    }),
+  )
+  const filling = stepsByThird.reduce(
+    (sum, steps) => sum + steps,
+    countExecutedBasicBlocks(() => {
+      host.push({ type: 'seeds-are-self' })
+      cluster.settle()
+    }),
+  )
   cluster.advance(5_000)
 
   it('has a route to each of them and a subnet of its own', () => {
@@ -56,11 +63,20 @@ describe(`an agent among ${count} others`, () => {
     assert.deepEqual(host.claims, ['172.31.255.0/24'])
   })
 
-  it('shows Docker one subnet in each network that Docker could create', () => {
-    assert.deepEqual(
-      host.subnetsShownToDocker,
-      Array.from({ length: 15 }, (_, at) => `172.${17 + at}.0.0/24`),
-    )
+  it('learns of the last nodes in about as many steps as of the first', () => {
+    assert.ok(Math.max(...stepsByThird) < 1.5 * Math.min(...stepsByThird), `${stepsByThird}`)
+  })
+
+  it('shows Docker the lowest subnet in each network that Docker could create', () => {
+    const lowest = Array.from({ length: 15 }, (_, at) => `172.${17 + at}.0.0/24`)
+    assert.deepEqual(host.subnetsShownToDocker, lowest)
+    const entry = entryOf(256, 2)
+    host.receive({ ...entry, body: { ...entry.body, claims: [] } as NodeRecord })
+    cluster.advance(2_000)
+    assert.deepEqual(host.subnetsShownToDocker, lowest.with(0, '172.17.1.0/24'))
+    host.receive(entryOf(256, 3))
+    cluster.advance(2_000)
+    assert.deepEqual(host.subnetsShownToDocker, lowest)
   })
 
   it('asks the kernel only about a new route and the subnet around it', () => {
