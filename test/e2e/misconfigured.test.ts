@@ -39,7 +39,8 @@ test('local networks inside the pool, a default route and a broad route', () =>
       await h2.waitForNote('claim-confirmed')
       assert.equal(await subnetOf(h2), '172.18.4.0/22', 'exclusions of others are heeded')
       await waitForConvergence(h1, h2)
-      assert.deepEqual(await routeDestinations(h1), ['172.18.4.0/22'])
+      // The second route keeps Docker from taking that range.
+      assert.deepEqual(await routeDestinations(h1), ['172.18.4.0/22', '172.18.4.0/22'])
     },
     { lan: '172.16.0' },
   ))
