@@ -98,7 +98,11 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     const written = await table(h1)
     let from = h1.logLines.length
     await runShellCommand(h1, 'nft flush ruleset')
-    await h1.waitForNote('firewall-restored', { after: from })
+    await h1.waitForLogLine(
+      'the table is restored',
+      ({ code, msg }) => code === 'firewall-restored' && msg.includes('masquerade'),
+      { after: from },
+    )
     assert.equal(await table(h1), written)
     await runShellCommand(
       h1,

@@ -15,6 +15,7 @@ import type { KernelResource } from './reconciler.ts'
  * nodes may join at once.
  */
 const firewallThrottleMs = 1_000
+const throttleMsPerNode = 1
 
 export interface FirewallDeps {
   readonly router: Router
@@ -70,6 +71,8 @@ interface CacheInputs {
    * cached value needs recomputing.
    */
   readonly revision: number
+  /** The cost of computing the value. It shortens the throttle for a value whose delay costs packets. */
+  readonly nodes?: number
 }
 
 /**
@@ -91,7 +94,11 @@ export function createThrottledCache<T>(
       // Keep the old object if the new one is equal. The reconciler compares this value very often, and comparing an
       // object with itself is instant.
       const value = last && isDeepEqual(last.value, fresh) ? last.value : fresh
-      last = { ...inputs, value, until: context.now + throttleMs }
+      const pauseMs = Math.min(
+        throttleMs,
+        (inputs.nodes ?? Number.POSITIVE_INFINITY) * throttleMsPerNode,
+      )
+      last = { ...inputs, value, until: context.now + pauseMs }
     } else if (isStale) recheck.dueBy(last.until)
     return last.value
   }

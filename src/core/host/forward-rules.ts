@@ -57,7 +57,8 @@ export function createForwardRulesResource(
       router.forwardingInterfaces,
     ]
     const revision = needsCluster ? router.reachableRevision + router.nextHopsRevision : 0
-    return throttledCache({ localState, revision }, () => ({
+    // Until these rules name a new host's subnet, its containers count as strangers.
+    return throttledCache({ localState, revision, nodes: deps.records.size }, () => ({
       ...settings,
       ...describeHost(context, deps),
       // Only the policy is left, so the steps of a purge need not rewrite anything.
