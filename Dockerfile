@@ -71,6 +71,7 @@ RUN set -eu; \
     [ ! -d deploy ] || cp -R deploy /image; \
     : > /image/opt/starling/is-image; \
     ln -s /opt/starling/dist/starling.js /image/usr/local/bin/starling; \
+    ln -s "/opt/starling/dist/native/linux-$(node -p process.arch)/starling-holder" /image/usr/local/bin; \
     echo 'root:x:0:0:root:/:/bin/sh' > /image/etc/passwd; \
     echo 'root:x:0:' > /image/etc/group; \
     echo 'hosts: files dns' > /image/etc/nsswitch.conf; \

@@ -14,7 +14,7 @@ export const nameSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 
     nodes: hosts,
     samples: quick ? 2 : 200,
     knowsContainer: ({ names }, { naming }) =>
-      names?.resolve({ name: naming?.names[0] ?? '', project: '' }, 0).length === 1,
+      [...(names?.all(naming?.names[0]) ?? [])].length === 1,
   })
   return {
     figures: [

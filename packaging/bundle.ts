@@ -170,6 +170,16 @@ const script = {
   footer: { js: '})' },
 } satisfies BuildOptions
 
+const resolverEntry = 'src/features/names/resolver/main.ts'
+
+/** One small file that shares nothing, so that it starts quickly, and an upgrade cannot remove a part of it. */
+const resolver = {
+  ...common,
+  entryPoints: [resolverEntry],
+  outfile: 'dist/resolver.cjs',
+  format: 'cjs',
+} satisfies BuildOptions
+
 /** Writes the bundle to dist/ of `project`. */
 export async function bundle(project: string): Promise<Metafile> {
   return joined([...(await buildAgent(project)), ...(await ifPaged(project, buildPage))])
@@ -188,7 +198,11 @@ const ifPaged = async (project: string, buildIt: typeof buildPage): Promise<Meta
   existsSync(join(project, 'src/features/page')) ? [await buildIt(project)] : []
 
 async function buildAgent(absWorkingDir: string, more: BuildOptions = {}): Promise<Metafile[]> {
-  const parts = [modules, script].map((part) => build({ ...part, ...more, absWorkingDir }))
+  // Like any feature, names may have been deleted.
+  const hasResolver = existsSync(join(absWorkingDir, resolverEntry))
+  const parts = [modules, script, ...(hasResolver ? [resolver] : [])].map((part) =>
+    build({ ...part, ...more, absWorkingDir }),
+  )
   return (await Promise.all(parts)).map(({ metafile }) => metafile as Metafile)
 }
 

@@ -94,13 +94,15 @@ async function bindToNode(program: string): Promise<void> {
 }
 
 async function addService(root: string, project: string): Promise<void> {
-  await place(root, 'usr/lib/systemd/system/starling.service', join(project, 'deploy/systemd'))
-  const dropIns = [
+  const units = [
+    'starling.service',
+    'starling-resolver.service',
+    'starling-resolver.socket',
     'docker.service.d/starling-forwarding.conf',
     'nftables.service.d/starling-closing.conf',
   ]
-  for (const dropIn of dropIns)
-    await place(root, `usr/lib/systemd/system/${dropIn}`, join(project, 'deploy/systemd'))
+  for (const unit of units)
+    await place(root, `usr/lib/systemd/system/${unit}`, join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/sysctl.d/50-starling.conf', join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/systemd/network/00-starling.network', join(project, 'deploy/systemd'))
   const manager = join(project, 'deploy/networkmanager')

@@ -46,6 +46,7 @@ export const platforms: readonly Platform[] = (['linux-x64', 'linux-arm64'] as c
 /** Each program with its sources. */
 export const programs = {
   'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c', 'launcher.c'],
+  'starling-holder': ['starling-holder.c'],
   'starling-monitor': ['starling-monitor.c'],
   'starling-relay': ['starling-relay.c', 'forwarding-hold.c'],
   'starling-supervisor': ['starling-supervisor.c'],

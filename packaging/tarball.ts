@@ -23,6 +23,8 @@ import {
 /** The package's files, with the folders of their sources. /usr may be read-only, so all go into /etc. */
 const systemFiles = {
   'etc/systemd/system/starling.service': 'deploy/systemd',
+  'etc/systemd/system/starling-resolver.service': 'deploy/systemd',
+  'etc/systemd/system/starling-resolver.socket': 'deploy/systemd',
   'etc/systemd/system/docker.service.d/starling-forwarding.conf': 'deploy/systemd',
   'etc/systemd/system/nftables.service.d/starling-closing.conf': 'deploy/systemd',
   'etc/sysctl.d/50-starling.conf': 'deploy/systemd',
@@ -82,6 +84,7 @@ async function addSystemFiles(root: string, project: string): Promise<void> {
     const text = await readFile(join(root, path), 'utf8')
     const moved = text
       .replaceAll('/usr/bin/starling', `${installDirectory}/bin/starling`)
+      .replaceAll('/usr/lib/starling', installDirectory)
       .replace('man:starling(1)', `file:${installDirectory}/README.md`)
     await writeFile(join(root, path), moved)
   }

@@ -8,7 +8,7 @@ home=/opt/starling
 [ -f $home/installed/files ] || { echo "starling: no tarball is installed in $home" >&2; exit 1; }
 
 if [ -d /run/systemd/system ]; then
-    systemctl stop starling.service || true
+    systemctl stop starling.service starling-resolver.socket starling-resolver.service || true
 fi
 systemctl disable --quiet starling.service || true
 cd $home/installed
@@ -28,6 +28,7 @@ done < $home/installed/files
 rm -rf --one-file-system $home/installed $home/dist/cache /var/cache/starling
 rmdir $home/dist $home 2> /dev/null || true
 [ ! -e $home ] || echo "kept $home, which has other files"
+rm -rf --one-file-system /run/starling/names
 rmdir /var/lib/starling /run/starling/shared/labels /run/starling/shared /run/starling /etc/systemd/system/docker.service.d 2> /dev/null || true
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload

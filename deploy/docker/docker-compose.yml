@@ -6,6 +6,27 @@ volumes:
     name: starling
 
 services:
+  # Answers containers' DNS queries, also while the agent is stopped. Without STARLING_DNS, it only waits.
+  resolver:
+    image: ${STARLING_IMAGE:-starling}
+    container_name: starling-resolver
+    entrypoint: starling-holder 169.254.83.53 fd53:83::53 --
+    command: >-
+      node --max-semi-space-size=1 --v8-pool-size=1
+      /opt/starling/dist/resolver.cjs /run/starling/names 169.254.83.53 fd53:83::53
+    environment: [MALLOC_ARENA_MAX=1, MALLOC_TOP_PAD_=65536]
+    network_mode: host
+    # Only to bind its sockets, and to become nobody.
+    cap_drop: [ALL]
+    cap_add: [NET_RAW, SETUID, SETGID, KILL]
+    security_opt: ["no-new-privileges:true"]
+    read_only: true
+    tmpfs: [/var/lib/starling]
+    volumes: [/run/starling/names:/run/starling/names:ro]
+    healthcheck:
+      disable: true
+    restart: unless-stopped
+
   starling:
     image: ${STARLING_IMAGE:-starling}
     container_name: starling
@@ -26,9 +47,10 @@ services:
       - ${STARLING_DOCKER_SOCKET:-/dev/null}:${STARLING_DOCKER_SOCKET:-/run/docker.sock}
     # `always` would also restart an agent after `starling leave`.
     restart: on-failure
-    # Each takes its value from .env, or stays unset. `env_file` would fail where there is no such file.
+    # Each setting takes its value from .env, or stays unset. `env_file` would fail where there is no such file.
     # `npm run docs` writes this list.
     environment:
+      RESOLVER_DIRECTORY: /run/starling/names
       STARLING_ACCEPT_PREFIXES:
       STARLING_ADMIT_ANYONE:
       STARLING_ALLOW_FROM:

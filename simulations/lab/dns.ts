@@ -1,10 +1,11 @@
 /** Runs DNS clients and servers in namespaces of the lab. None of them sees this machine's resolv.conf. */
 
 import { spawn } from 'node:child_process'
-import { mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { executable, type LabHost } from './host.ts'
+import { pidsIn } from './iproute.ts'
 import { until } from './poll.ts'
 import { run, runAllowingFailure, stopProcess } from './programs.ts'
 
@@ -35,6 +36,15 @@ export async function startAgentWithDns(
   await writeFile(wrapper, script, { mode: 0o755 })
   await host.startAgent(['--dns', ...options], wrapper)
 }
+
+export const resolverPidOf = ({ namespace }: Namespaced): Promise<number> =>
+  until('one resolver runs', async () => {
+    const nameOf = (pid: number) => readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')
+    const all = await pidsIn(namespace)
+    const names = await Promise.all(all.map(nameOf))
+    const [pid, another] = all.filter((_, at) => names[at]?.startsWith('starling-resolv'))
+    return another ? undefined : pid
+  })
 
 /** Runs a shell command with `file` as its resolv.conf. Returns the output even if the command fails. */
 export const runWithResolvConf = async (
@@ -103,10 +113,15 @@ export async function startDnsmasq(
 export async function dnsperf(
   client: Namespaced,
   server: string,
-  { file, seconds, open }: { file: string; seconds: number; open: number },
+  {
+    file,
+    seconds,
+    open,
+    more = [],
+  }: { file: string; seconds: number; open: number; more?: readonly string[] },
 ): Promise<{ perSecond: number; sent: number; answered: number }> {
   const words = ['-s', server, '-d', file, '-l', `${seconds}`, '-q', `${open}`, '-t', '1']
-  const output = await run([...netnsExecPrefix(client), 'dnsperf', ...words])
+  const output = await run([...netnsExecPrefix(client), 'dnsperf', ...words, ...more])
   const extractNumber = (pattern: RegExp) => Number(pattern.exec(output)?.[1] ?? 0)
   return {
     perSecond: extractNumber(/Queries per second: +([\d.]+)/),

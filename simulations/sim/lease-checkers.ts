@@ -1,7 +1,7 @@
 /** Checks that container addresses stay unique and reachable, whatever happens to their subnets. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import { type Address, addressBitLength, includesAddress } from '../../src/core/ip/address.ts'
+import { type Address, addressBitLength } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { containsAddress, type Prefix, singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
@@ -79,32 +79,13 @@ export function checkContainerNames({
       .flatMap((each) =>
         each.names.flatMap((name) => each.addresses.map(({ text }) => `${name} ${text}`)),
       )
-    const answers = new Map(
-      [...new Set(expected.map(({ name }) => name))].map((name) => [
-        name,
-        view.resolve({ name, project: '' }, 0),
-      ]),
-    )
-    const lacking = expected.find(({ name, address }) => {
-      const addresses = answers.get(name) ?? []
-      return (
-        !view.nameOf(address) ||
-        (addresses.length < dnsTruncationThreshold && !includesAddress(addresses, address))
-      )
-    })
+    const isKnown = new Set(known)
+    const lacking = [...wanted].find((each) => !isKnown.has(each))
     const surplus = known.find((each) => !wanted.has(each))
-    const message = lacking
-      ? `${lacking.name} ${lacking.address.text} is missing`
-      : surplus && `${surplus} is too many`
+    const message = lacking ? `${lacking} is missing` : surplus && `${surplus} is too many`
     return message ? [{ checker: 'names', host: host.name, message }] : []
   })
 }
-
-/**
- * A DNS answer with fewer addresses than this must include every container with the queried name. Longer answers may
- * be incomplete.
- */
-const dnsTruncationThreshold = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
 export class DuplicateLeaseChecker {

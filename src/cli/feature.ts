@@ -2,8 +2,10 @@
 
 import type { Command } from 'commander'
 import type { FeatureWithNftTables } from '../adapters/firewall/own-tables.ts'
+import type { RunFiles } from '../adapters/host/own-files.ts'
 import type { ApiClient } from '../api/client.ts'
 import type { FeatureProtoDefinition } from '../api/service.ts'
+import type { Config } from '../config/derived.ts'
 import type { SettingFields } from '../config/field.ts'
 import type { FeatureWithFirewallNeeds } from '../config/firewall-needs.ts'
 import type { FeatureSettings } from '../config/schema.ts'
@@ -32,6 +34,8 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
   checks?(): Promise<FeatureDoctorHooks>
   installer?(): Promise<Installer>
+  /** As in `DaemonFeature`. */
+  runFiles?(config: Config): RunFiles
 }
 
 /** Another way to install the agent than as a service of systemd. */

@@ -29,7 +29,7 @@ export interface Service {
   findMissing(config: Config): Promise<Change[]>
   /** Includes what `start` has made. */
   findMade(): Promise<Undo[]>
-  selectUnwanted?(made: readonly Undo[]): Promise<Undo[]>
+  selectUnwanted?(made: readonly Undo[], config: Config): Promise<Undo[]>
   /** Starts the agent unless it is running, and makes it start at every boot. */
   start(plan: ServicePlan & { readonly isRunning: boolean }, steps: StepReporter): Promise<void>
   /** Resolves once the new agent has started or failed. */

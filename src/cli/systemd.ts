@@ -50,10 +50,16 @@ export async function findSystemdService({ installs = false } = {}): Promise<Ser
     canRunHostPrograms: true,
     restartAction: ['run', commandsOnHost.restart],
     findMissingLink: (path) => (environment[configFileEnvVarName] ? [] : [linkToSettings(path)]),
-    findMissing: async () =>
-      (await usesLegacyIptables()) && !existsSync(dropInPath) ? [creationOfDropIn()] : [],
+    findMissing: async () => [
+      ...((await usesLegacyIptables()) && !existsSync(dropInPath) ? [creationOfDropIn()] : []),
+      // Otherwise the start of the agent brings the socket.
+      ...((await isActive('starling')) && (await isActive(resolverSocket)) === false
+        ? [resolverStart]
+        : []),
+    ],
     findMade: async () => [
       ...((await isActiveOrEnabled()) ? [disabling] : []),
+      ...((await isActive(resolverSocket)) ? [resolverStop] : []),
       // The text says that starling has written it.
       ...(isFileAsWritten(dropIn) ? [{ ...dropIn, subject: 'service' }, dropInDirectory] : []),
     ],
@@ -97,6 +103,21 @@ const disabling: Change = {
   subject: 'service',
   action: ['disable', 'starling.service'],
   run: () => runServiceCommand(['systemctl', 'disable', '--now', 'starling'], 'stop'),
+}
+
+const resolverSocket = 'starling-resolver.socket'
+
+const resolverStart: Change = {
+  subject: 'service',
+  action: ['start', resolverSocket],
+  run: () => runServiceCommand(['systemctl', 'start', resolverSocket], 'start'),
+}
+
+/** The resolver's service ends with its socket. */
+const resolverStop: Change = {
+  subject: 'service',
+  action: ['run', `systemctl stop ${resolverSocket}`],
+  run: () => runServiceCommand(['systemctl', 'stop', resolverSocket], 'stop'),
 }
 
 const dropInPath = '/etc/systemd/system/starling.service.d/iptables-legacy.conf'
@@ -154,6 +175,18 @@ const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 const showUnit = (...options: readonly string[]) =>
   readProgramOutput('systemctl', 'show', ...options, 'starling')
 
+/** Undefined if the unit is not installed, or its state cannot be read. */
+async function isActive(unit: string): Promise<boolean | undefined> {
+  const shown = await readProgramOutput(
+    'systemctl',
+    'show',
+    '--property=LoadState,ActiveState',
+    unit,
+  )
+  if (!shown.isKnown || !shown.value.includes('LoadState=loaded')) return undefined
+  return shown.value.includes('ActiveState=active')
+}
+
 /** Returns the path of the service's unit file, or undefined if it is not installed. */
 export async function findUnitFilePath(): Promise<string | undefined> {
   const shown = await showUnit('--value', '--property=FragmentPath')
@@ -163,11 +196,11 @@ export async function findUnitFilePath(): Promise<string | undefined> {
 export const reloadSystemd = async (): Promise<void> =>
   hasSystemd() ? runServiceCommand(['systemctl', 'daemon-reload'], 'load') : undefined
 
-/** Reloads systemd's units, and restarts the agent if it is running. */
+/** Reloads systemd's units, and restarts the resolver and the agent if they are running. */
 export async function reloadSystemdAndRestartService(): Promise<void> {
   if (!hasSystemd()) return
   await reloadSystemd()
-  await runServiceCommand(['systemctl', 'try-restart', 'starling'], 'restart')
+  await runServiceCommand(['systemctl', 'try-restart', 'starling-resolver', 'starling'], 'restart')
 }
 
 async function hasFailed(): Promise<boolean> {

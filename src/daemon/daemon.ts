@@ -9,6 +9,7 @@ import { evaluateForwardedPacket } from '../adapters/firewall/forwarded-packet.t
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainerInspector } from '../adapters/host/container-inspector.ts'
 import { findMissingPrivileges, hasNetAdmin } from '../adapters/host/missing-privileges.ts'
+import { removeRunFiles } from '../adapters/host/own-files.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { UdpProbeSender } from '../adapters/host/udp-probe-sender.ts'
 import { createLibp2pTransport } from '../adapters/libp2p/transport.ts'
@@ -108,6 +109,7 @@ export async function runAgent(
     const lock = createServer()
     await listenOnSocket(lock, join(config.stateDir, 'lock'), '--state-dir')
     if (isNew) log.info(`new node ${keys.id}: there was no identity in ${config.stateDir}`)
+    features.unusedFiles.forEach(removeRunFiles)
     const store = await openStore(config.stateDir, keys.id)
     const stored = await store.load()
     const leases = await openLeaseStore(config.stateDir, keys.id, hasEverGrantedAddress(stored.own))

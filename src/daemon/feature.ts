@@ -1,6 +1,7 @@
 /** The hooks through which a feature extends the daemon, and the loading of enabled features. */
 
 import { type FeatureWithNftTables, listOwnNftTables } from '../adapters/firewall/own-tables.ts'
+import type { RunFiles } from '../adapters/host/own-files.ts'
 import type { FeatureApi } from '../api/feature.ts'
 import type { FeatureWithModules } from '../cli/doctor/check.ts'
 import type { Config } from '../config/derived.ts'
@@ -28,6 +29,8 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
    */
   isEnabled?(config: Config & SettingValuesOf<FeatureFields>): boolean
   readonly checkWhileOff?: ProblemDetector
+  /** Files that outlive the agent. They are removed while the feature is off, and by `starling down`. */
+  runFiles?(config: Config): RunFiles
   /** Loads the feature's decision logic, which runs in the core. */
   stateMachine?(
     config: SettingValuesOf<FeatureFields>,
@@ -44,6 +47,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 export interface LoadedFeatures {
   readonly stateMachines: readonly FeatureStateMachineFactory[]
   readonly offChecks: readonly ProblemDetector[]
+  readonly unusedFiles: readonly RunFiles[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
@@ -61,6 +65,7 @@ export async function loadFeatures(
   return {
     stateMachines: modules.map(({ createStateMachine }) => createStateMachine),
     offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
+    unusedFiles: off.flatMap(({ runFiles }) => runFiles?.(config) ?? []),
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
     ownTables: listOwnNftTables(features),

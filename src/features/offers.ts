@@ -8,6 +8,7 @@ import type { PortRange } from '../core/addresses/label-text.ts'
 import type { BridgePort, Lease } from '../core/addresses/lease.ts'
 import type { Label, Workload } from '../core/addresses/workload.ts'
 import type { Address } from '../core/ip/address.ts'
+import type { PagedList } from '../core/lists/pages.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 declare module '../ports/offers.ts' {
@@ -50,6 +51,12 @@ declare module '../core/vocabulary/event.ts' {
   interface FeatureEvents {
     /** Whether any container in Docker, running or not, has one of `accessLabelKeys`. */
     offers: { readonly type: 'access-labels-seen'; readonly isPresent: boolean }
+  }
+}
+
+declare module '../core/vocabulary/effect.ts' {
+  interface FeatureEffects {
+    offers: { readonly type: 'services-changed' }
   }
 }
 
@@ -98,10 +105,13 @@ export interface SharedLabelsView {
  */
 export type ContainerStartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
+/** Whoever runs the resolver beside the agent gives the agent this variable, with the directory of the resolver's files. */
+export const managedDirectoryVariable = 'RESOLVER_DIRECTORY'
+
 export interface DnsSettingsSource {
   /**
    * Returns the DNS settings for the container that holds `leases`. Returns undefined if the container's DNS queries
-   * would not reach the agent.
+   * would not reach the resolver.
    */
   settingsFor(
     leases: readonly Lease[],
@@ -114,28 +124,28 @@ export function dnsServersFromStatus(status: object): readonly string[] | undefi
 }
 
 export interface DockerContainersView {
-  /** Increases whenever the data about Docker's containers changes. */
-  readonly revision: number
-  /** Returns the running container that has this address on any of its networks. */
-  containerAt(address: string): DockerContainerView | undefined
-  /**
-   * The containers' addresses on Docker networks other than starling's, from which they may send DNS queries to the
-   * agent.
-   */
-  otherAddresses(): readonly Address[]
-  /** True while the agent is waiting for details from Docker that may identify the container with this address. */
-  isPending(address: string): boolean
+  /** The running containers, or undefined until Docker has listed them. A change makes a new array. */
+  readonly containers: readonly DockerContainer[] | undefined
+  /** The leased addresses whose containers Docker is about to describe. */
+  readonly pendingAddresses: readonly string[]
+  /** True while Docker is about to describe any container. */
+  readonly isPending: boolean
+  /** Calls the listener whenever one of these may have changed. */
+  subscribe(listener: () => void): void
 }
 
-export interface DockerContainerView {
+export interface DockerContainer {
+  readonly name: string
   /** One of the container's addresses on starling's network. */
-  readonly leased: Address | undefined
+  readonly leased?: string | undefined
   /** The name servers given with `--dns`. */
   readonly resolvers: readonly string[]
-  /** Resolves a name as Docker would, on the container's other Docker networks, or only on the named one. */
-  resolve(name: string, network?: string): readonly Address[]
-  /** True if Docker itself answers the name with a container of this host on starling's network. */
-  hasNeighbour(name: string): boolean
+  readonly endpoints: readonly {
+    /** Empty for starling's network, and for Docker's default network, on which it resolves no names. */
+    readonly network: string
+    readonly addresses: readonly string[]
+    readonly names: readonly string[]
+  }[]
 }
 
 /** A container without declared networks, one with some, or one whose networks are internal. */
@@ -149,19 +159,11 @@ export interface DeclaredNetworksView {
   isSuperseded(address: Address): boolean
   /** Changes whenever `isSuperseded` changes for a service of this host. */
   readonly supersededHere: string
-  /**
-   * Returns a name's addresses, or undefined if the networks do not have it. `missing` means that the client must not
-   * look for the name elsewhere.
-   */
-  resolve(query: MemberNameQuery): readonly Address[] | 'missing' | undefined
-}
-
-export interface MemberNameQuery {
-  /** In lower case, and with any search domain. */
-  readonly name: string
-  readonly client: Lease
-  readonly docker: Pick<DockerContainersView, 'containerAt'> | undefined
-  readonly turn: number
+  /** This node's list of the name `composeListName`. */
+  readonly ownList: PagedList
+  readonly nodesWithSupersededCopies: readonly NodeId[]
+  /** The names in the files of this host's projects: each service, and the `nameWord` of each other name. */
+  readonly projectNames: readonly (readonly [project: string, words: readonly string[]])[]
 }
 
 /**
@@ -169,33 +171,12 @@ export interface MemberNameQuery {
  * address.
  */
 export interface ContainerNamesView {
-  /** Changes whenever a container name lookup may give a different result than before. */
+  /** Changes whenever `all` may give a different result than before. */
   readonly revision: number
-  /** False from the agent's start until it has received the other hosts' container names. */
-  readonly isInSync: boolean
-  /** True if the rules that redirect DNS queries to the agent could not be written. */
-  readonly lacksRedirect: boolean
-  /**
-   * Resolves a name within the DNS client's Compose project or Nomad job, and then in its parent domains. `turn`
-   * rotates the answers if many containers share the name.
-   */
-  resolve(query: NameQuery, turn: number): readonly Address[]
-  /** Whether any name exists under this name, as `db.shop` does under `shop`. */
-  hasSubdomains(query: NameQuery): boolean
-  nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
-  /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
-  isLocalClient(address: Address): boolean
-  all(): Iterable<ContainerNamesAndAddresses>
-}
-
-export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
-  /**
-   * Looks up service names. If a service and containers both have the queried name, the answer is the service's
-   * addresses.
-   */
-  readonly services?: Pick<ServicesView, 'answerFor'> | undefined
+  /** Lists all containers, or those with a name, or with a suffix such as `.shop`. Either reads every list. */
+  all(word?: string): Iterable<ContainerNamesAndAddresses>
 }
 
 export interface ServicesView {
@@ -206,22 +187,16 @@ export interface ServicesView {
    * Returns a service's addresses, or none if there is no such service. `name` includes the project but not the domain.
    */
   addressesOf(name: string): readonly Address[]
-  /**
-   * Returns the DNS answer for a service, or undefined if there is no such service. `name` includes the project but not
-   * the domain.
-   */
-  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined
-  nameOf(address: Address): string | undefined
+  /** Lists one service for each DNS name. Undefined while the services are being loaded or evaluated. */
+  dnsEntries(): readonly ServiceDnsEntry[] | undefined
   all(): Iterable<ServiceView>
 }
 
-export interface ServiceDnsAnswer {
+export interface ServiceDnsEntry {
+  readonly name: string
   readonly addresses: readonly Address[]
-  /**
-   * True if this service wins over a container of the same name on the client's other Docker networks. Always false
-   * for a service without containers.
-   */
-  readonly takesPrecedence: boolean
+  /** Set if containers of the same name come first, other than these backends of its own. */
+  readonly yieldsExcept?: readonly Address[]
 }
 
 export interface ServiceView {

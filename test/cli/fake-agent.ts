@@ -265,13 +265,7 @@ export const fakeHostInspector: HostInspector = {
 }
 
 export const fakeContainerNamesView: ContainerNamesView = {
-  isInSync: true,
-  lacksRedirect: false,
-  isLocalClient: () => false,
   revision: 1,
-  resolve: () => [],
-  hasSubdomains: () => false,
-  nameOf: () => undefined,
   ownerOf: () => undefined,
   all: () => [{ names: ['db'], addresses: [parseAddressOrThrow('172.16.4.7')], node: nodeB }],
 }
@@ -280,8 +274,7 @@ export const fakeServicesView: ServicesView = {
   revision: 1,
   size: 1,
   addressesOf: () => [],
-  answerFor: () => undefined,
-  nameOf: () => undefined,
+  dnsEntries: () => [],
   all: () => [
     {
       name: 'db.shop',

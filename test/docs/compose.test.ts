@@ -12,6 +12,6 @@ test('the compose file passes every setting on to the agent', () => {
   const variables = [configFileEnvVarName, ...settingsSchema.keys.map(environmentVariableOf)].sort()
   assertGeneratedPageIsCurrent(
     file,
-    `${head}${variables.map((name) => `      ${name}:\n`).join('')}`,
+    `${head}      RESOLVER_DIRECTORY: /run/starling/names\n${variables.map((name) => `      ${name}:\n`).join('')}`,
   )
 })

@@ -18,6 +18,7 @@ test('the daemon loads no feature beyond its description by itself', async () =>
   assert.deepEqual([...new Set(ofFeatures)].sort(), [
     'codes.ts',
     'core/fields.ts',
+    'core/files.ts',
     'core/obstacles.ts',
     'core/table.ts',
     'feature.ts',

@@ -134,8 +134,9 @@ test('starling is a guest', (t) =>
       assert.equal(await idOf(h1, 'shop-db'), '')
       await h2.sh(`docker run -d --name cache --network starling nginx
         docker run -d --name app --network starling --network-alias app.shop nginx httpd -f -p 8080 -h /www`)
-      // The alias is also an outside name, which Docker now hides from the shop.
-      const lookUpInDb = () => h2.sh('docker exec shop-db-1 getent hosts app.shop || true')
+      // The alias is also an outside name, which Docker now hides from those programs of the shop that ask it.
+      const lookUpInDb = () =>
+        h2.sh('docker exec shop-db-1 nslookup app.shop 127.0.0.11 | grep ^Name || true')
       assert.notEqual(await lookUpInDb(), '')
       const advice = await adviceFor(h2, 'compose-name-hidden')
       await h2.sh(advice.replace('in their folder, run', 'cd shop;'))
@@ -224,9 +225,7 @@ test('starling is a guest', (t) =>
         await h1.sh('systemctl stop starling')
         const removal = h1.sh('docker rm -f gone')
         await assertUnharmed()
-        // The bound of 15 s is that of test/features/names/e2e/names.test.ts.
-        await eventually(h1, `${inWeb} musl-lookup example.test`, new RegExp(outside))
-        await assertUnharmed()
+        assert.equal(await h1.sh(`${inWeb} musl-lookup example.test`), outside)
         await removal
         await h1.sh('systemctl start starling')
         await eventually(h1, 'starling names; starling ip list', /^(?!.*gone)/s)

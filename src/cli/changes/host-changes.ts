@@ -21,7 +21,8 @@ export const areas = {
       ...((await service?.findMade()) ?? []),
       ...recorded,
     ],
-    selectUnwanted: async ({ service }, made) => service?.selectUnwanted?.(made) ?? [],
+    selectUnwanted: async ({ service, loaded }, made) =>
+      service?.selectUnwanted?.(made, loaded.config) ?? [],
   },
   agent: agentTraces,
   kernel: kernelModule,

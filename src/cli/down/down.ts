@@ -6,6 +6,7 @@
 import { dirname } from 'node:path'
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
+import { removeRunFiles } from '../../adapters/host/own-files.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { isStarlingBridgeName, tunnelDeviceName } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'
@@ -133,6 +134,8 @@ async function takeDown(teardown: Teardown): Promise<void> {
   })
   const rest = areaNames.filter((name) => name !== 'networks' && name !== 'settings')
   await undoAreas(teardown, leftovers, rest)
+  for (const { runFiles } of steps.isDryRun ? [] : features)
+    if (runFiles) removeRunFiles(runFiles(installation.config))
   const { bridge } = installation.config
   if (!isStarlingBridgeName(bridge) && (await hasLink(bridge)))
     steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)

@@ -6,8 +6,11 @@ import type { Workload } from './workload.ts'
 
 export const networksLabelKey = 'starling.networks'
 
-/** The parent of the aliases that `starling compose` gives a container in Docker. */
+/** The parent of the alias by which `starling compose` proves that a container's label is not the image's. */
 export const localAliasDomain = `here.${clusterDomain}`
+
+/** The first search domain of the containers that version 0.5.0 has created. A program may have read it for good. */
+export const formerSearchDomain = `anywhere.${localAliasDomain}`
 
 /** The label's value, which is JSON. */
 export interface NetworkDeclaration {
@@ -18,8 +21,10 @@ export interface NetworkDeclaration {
   readonly links?: readonly (readonly [alias: string, target: string])[] | undefined
   /** True if the container has resolvers of its own for outside names. */
   readonly hasOwnDns?: true | undefined
-  /** True if Docker resolves the container's names for the other containers of its host, even without the agent. */
-  readonly hasLocalAliases?: true | undefined
+  /** Those resolvers, if the host can ask them in the container's place. */
+  readonly forwardTo?: readonly string[] | undefined
+  /** The container's search domains. */
+  readonly search?: readonly string[] | undefined
   /** True if a gateway priority keeps the default route on another network. Compose recreates a container that lacks it. */
   readonly hasGatewayPriority?: true | undefined
   /** The names of other projects' containers on its host, for which Docker gives this container no answer. */
@@ -73,6 +78,12 @@ export const isConfined = (declaration: NetworkDeclaration): boolean =>
 /** A project's containers without the label count as being on this network. */
 export const defaultNetworkOf = (project: string): string => `${project}_default`
 
+export const encodeWord = (text: string): string => encodeURIComponent(text.toWellFormed())
+
+/** The word under which a node publishes a container's name on a network. */
+export const nameWord = ({ network, name }: Record<'network' | 'name', string>): string =>
+  `${encodeWord(network)}/${encodeWord(name.toLowerCase())}`
+
 /** Returns undefined if the text is malformed. */
 export function parseDeclaration(text: string): NetworkDeclaration | undefined {
   try {
@@ -80,7 +91,7 @@ export function parseDeclaration(text: string): NetworkDeclaration | undefined {
     const { networks, hostname = '', links = [], salt = '', maskedNames = [] } = declaration
     const isValid =
       areStrings([hostname, salt, fixedMacOf(declaration) ?? '']) &&
-      areStrings(maskedNames) &&
+      [maskedNames, declaration.forwardTo ?? [], declaration.search ?? []].every(areStrings) &&
       networks.every(({ name, aliases }) => areStrings([name]) && areStrings(aliases)) &&
       links.every((link) => areStrings(link) && link.length === 2)
     return isValid ? declaration : undefined

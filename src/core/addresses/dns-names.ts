@@ -14,6 +14,16 @@ export const clusterNameserverByFamily: Readonly<Record<Family, Address>> = {
   6: address(6, 0xfd53_0083_0000_0000_0000_0000_0000_0053n),
 }
 
+/**
+ * Spells a search domain with one capital letter, as in `laN`. DNS ignores case, but clients keep it, so the resolver can
+ * tell a `db` that the search list has completed from a `db.lan` that a program has asked for.
+ */
+export const markSearchDomain = (domain: string): string =>
+  domain
+    .toLowerCase()
+    .replace(/\.$/, '')
+    .replace(/[a-z](?=[^a-z]*$)/, (letter) => letter.toUpperCase())
+
 /** A container's DNS names, relative to `clusterDomain`. */
 export interface DnsNames {
   /** The container's DNS names. There is at least one, and reverse lookups return the first. */

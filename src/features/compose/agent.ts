@@ -1,9 +1,10 @@
 /** Connects the Compose feature's core to Docker and to the state directory. */
 
 import { join, relative } from 'node:path'
-import { fixedMacOf } from '../../core/addresses/declared-networks.ts'
+import { declarationOf, fixedMacOf } from '../../core/addresses/declared-networks.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -21,10 +22,9 @@ import {
   listedDeclarationOf,
   mountedNamesOf,
 } from './list-containers.ts'
-import { MountedFiles } from './mounted-files.ts'
+import { MountedFiles, mountedFileName } from './mounted-files.ts'
 import { type DeclaredContainer, ProjectStore } from './project-store.ts'
 import { Reservations } from './reservations.ts'
-import { SearchOrderKeeper } from './search-order-keeper.ts'
 
 /** Runs before Docker's driver grants an address, because that address may be for an internal service. */
 export async function listen(context: DaemonContext): Promise<RunningFeature> {
@@ -98,18 +98,19 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     onRemoved: handleRemoved,
   })
   const reservations: Reservations = new Reservations(clock, tellCore)
-  const searchOrder = new SearchOrderKeeper({
-    clock,
-    compose,
-    apply: (orderOf) =>
-      writes
-        .run(async () => {
-          for (const { name } of store.projects) await files.setSearchOrder(name, orderOf(name))
-        })
-        .catch(warn),
-  })
   await store.load()
-  await files.load().catch(warn)
+  await files
+    .load((name) => {
+      const [claim] = agentControl.view().own.claims
+      const owner = store.containers.find((each) =>
+        name.startsWith(mountedFileName({ ...each, kind: '' })),
+      )
+      const declaration = owner && declarationOf(workloadOf(owner))
+      const needsDocker =
+        declaration?.hasOwnDns || declaration?.networks.some((each) => each.isLocal)
+      return claim && declaration && !needsDocker ? gatewayOf(claim.prefix).text : undefined
+    })
+    .catch(warn)
   if (store.projects.length + store.containers.length > 0 || store.expected !== 'plain') tellCore()
   const updateOwnName = ({ mac }: Lease) => writes.run(() => files.updateOwnName(mac)).catch(warn)
   const servicesElsewhere = (project: string): string[] =>
@@ -119,7 +120,6 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       .map(({ service }) => service)
   const unsubscribe = context.effects.subscribe({
     'members-changed': () => {
-      searchOrder.updateSoon()
       if (store.dropUnfinished(servicesElsewhere)) save()
     },
     'lease-released': ({ lease }) => void updateOwnName(lease),
@@ -138,9 +138,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     }
     return declared && { workload: workloadOf(declared), hasTwin }
   }
-  offers.prepareDockerStart = async (lease) => {
-    await Promise.all([searchOrder.handleContainerStart(lease), updateOwnName(lease)])
-  }
+  offers.prepareDockerStart = updateOwnName
   offers.compose = {
     async readError() {
       if (store.readError) await store.load()
@@ -169,7 +167,6 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     async close() {
       unsubscribe()
       reservations.close()
-      await searchOrder.close()
     },
   }
 }

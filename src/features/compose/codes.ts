@@ -69,14 +69,14 @@ export const composeMessages = {
     projects: readonly string[]
   }>({
     meaning:
-      "Docker answers a container's name and host name for all older containers on starling's network, even if it is an outside name.",
-    examples: [{ name: 'example.com', container: 'blog-web-1', projects: ['shop'] }],
+      'A container that `starling compose` did not create has a name with a dot. In older containers, programs that ask Docker at 127.0.0.11 get that container, even if it is an outside name.',
+    examples: [{ name: 'example.com', container: 'mail', projects: ['shop'] }],
     describe: ({ name, container, projects }) =>
       warningMessage(
-        `for the containers of ${formatShortList(projects)}, Docker answers ${name} with ${container}`,
+        `for programs of ${formatShortList(projects)} that ask 127.0.0.11, Docker answers ${name} with ${container}`,
         'in their folder, run starling compose up -d --force-recreate',
       ),
-    check: '`getent hosts NAME` in one of the containers',
+    check: '`nslookup NAME 127.0.0.11` in one of the containers',
   }),
   'compose-refused': {
     meaning: 'The file would not behave here as it does on one host, or this host cannot run it.',

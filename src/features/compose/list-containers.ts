@@ -20,8 +20,14 @@ export interface ListedContainer {
   readonly Labels: Readonly<Record<string, string>> | null
   readonly Mounts: readonly ListedMount[] | null
   readonly NetworkSettings: {
-    readonly Networks: Readonly<Record<string, { readonly MacAddress?: string }>> | null
+    readonly Networks: Readonly<Record<string, ListedEndpoint>> | null
   }
+}
+
+interface ListedEndpoint {
+  readonly MacAddress?: string
+  /** Only an inspection has them. */
+  readonly Links?: readonly string[] | null
 }
 
 interface ListedMount {

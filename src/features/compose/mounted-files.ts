@@ -3,9 +3,9 @@
 import { chmod, chown, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
+import { migrateResolvConf } from '../../migrations/compose-resolv-conf.ts'
 import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
-import { reorderSearchLine, type SearchOrder } from './core/search-domains.ts'
 import type { MountedFileInfo } from './proto/starling.ts'
 
 export const mountedFileName = ({
@@ -20,7 +20,6 @@ const fileBytesMax = 131_072
 export class MountedFiles {
   readonly #directory: string
   readonly #addressesOf: (mac: string) => readonly string[]
-  readonly #searchOrders = new Map<string, SearchOrder>()
   readonly #macByPath = new Map<string, string | undefined>()
 
   constructor(directory: string, addressesOf: (mac: string) => readonly string[]) {
@@ -28,13 +27,15 @@ export class MountedFiles {
     this.#addressesOf = addressesOf
   }
 
-  async load(): Promise<void> {
+  /** `nameserverFor` gets a file's name. */
+  async load(nameserverFor: (name: string) => string | undefined): Promise<void> {
     for (const path of await this.#find('compose-', /\.hosts$/))
-      await edit(path, async (text) => void this.#macByPath.set(path, macInHostsFile(text)))
+      await edit(path, (text) => void this.#macByPath.set(path, macInHostsFile(text)))
+    for (const path of await this.#find('compose-', /\.resolv$/))
+      await edit(path, (text) => migrateResolvConf(text, nameserverFor(basename(path))))
   }
 
   async write(project: string, files: readonly MountedFileInfo[]): Promise<void> {
-    if (files.length > 0) this.#searchOrders.delete(project)
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
       if (file.keep && (await stat(path).catch(ignoreMissingFile))?.isFile()) return
@@ -52,7 +53,6 @@ export class MountedFiles {
   }
 
   async remove(names: readonly string[]): Promise<void> {
-    if (names.length > 0) this.#searchOrders.clear()
     for (const path of names.map((name) => join(this.#directory, name))) {
       this.#macByPath.delete(path)
       await removeFileOrItsStandIn(path)
@@ -60,25 +60,8 @@ export class MountedFiles {
   }
 
   async updateOwnName(mac: string): Promise<void> {
-    for (const [path, owner] of this.#macByPath) {
-      if (owner !== mac) continue
-      await edit(path, async (text, file) => {
-        const filled = fillHostsFile(text, this.#addressesOf)
-        const { bytesWritten } = await file.write(filled, 0, 'latin1')
-        if (bytesWritten < filled.length) throw new Error(`cannot write all of ${path}`)
-        await file.truncate(filled.length)
-      })
-    }
-  }
-
-  async setSearchOrder(project: string, order: SearchOrder): Promise<void> {
-    if (this.#searchOrders.get(project) === order) return
-    for (const path of await this.#find(`compose-${project}.`, /\.resolv$/))
-      await edit(
-        path,
-        async (text, file) => void (await file.write(reorderSearchLine(text, order) ?? '', 0)),
-      )
-    this.#searchOrders.set(project, order)
+    for (const [path, owner] of this.#macByPath)
+      if (owner === mac) await edit(path, (text) => fillHostsFile(text, this.#addressesOf))
   }
 
   async #find(prefix: string, ending: RegExp): Promise<string[]> {
@@ -94,14 +77,16 @@ const removeFileOrItsStandIn = (path: string): Promise<void> =>
   rmdir(path).catch(() => rm(path, { force: true }))
 
 /** Leaves a file alone that its container has made immutable or huge. */
-async function edit(
-  path: string,
-  change: (text: string, file: FileHandle) => Promise<void>,
-): Promise<void> {
+async function edit(path: string, change: (text: string) => string | undefined): Promise<void> {
   await using file = await openForWriting(path).catch(() => undefined)
   if (!file) return
   const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(fileBytesMax))
-  if (bytesRead < fileBytesMax) await change(buffer.toString('latin1', 0, bytesRead), file)
+  const text =
+    bytesRead < fileBytesMax ? change(buffer.toString('latin1', 0, bytesRead)) : undefined
+  if (text === undefined) return
+  const { bytesWritten } = await file.write(text, 0, 'latin1')
+  if (bytesWritten < text.length) throw new Error(`cannot write all of ${path}`)
+  await file.truncate(text.length)
 }
 
 /** A container may have changed the file's mode or owner, which the agent cannot override. It gets both back. */

@@ -124,6 +124,7 @@ function joinFiles(
     needsIsolation: file.needsIsolation,
     file: {
       digest: file.digest,
+      aliases: file.aliases,
       services: [
         ...file.services,
         ...(earlier?.file?.services.filter(({ name }) => others.includes(name)) ?? []),

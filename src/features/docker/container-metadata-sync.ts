@@ -37,6 +37,7 @@ export interface ContainerMetadataSyncDeps
   readonly stateDir: string
   /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
   readonly onMetadataStored: (address: string) => void
+  readonly onIndexChange: () => void
 }
 
 const sigkill = 9
@@ -47,7 +48,10 @@ const sigkill = 9
 const stopSignalIgnoredAfterMs = 3_600_000
 
 export class ContainerMetadataSync {
-  readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
+  readonly index = new ContainerIndex({
+    leasedAddressOf: (endpoint) => this.#leasesOf(endpoint)[0]?.address,
+    onChange: () => this.#deps.onIndexChange(),
+  })
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly containersToRetry = new Set<string>()
   readonly #deps: ContainerMetadataSyncDeps

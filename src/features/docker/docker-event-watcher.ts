@@ -4,14 +4,14 @@
  */
 
 import type { Lease } from '../../core/addresses/lease.ts'
-import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { parseAddress } from '../../core/ip/address.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import type { DockerContainersView, DockerContainerView } from '../offers.ts'
+import type { DockerContainer, DockerContainersView } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './container-metadata-sync.ts'
 import type { DockerClient, DockerEvent, TimedDockerEvent } from './docker-client.ts'
@@ -81,12 +81,14 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
    */
   readonly #awaitingMetadata = new Map<string, Millis>()
   /**
-   * The requests to Docker that are in flight. A DNS query from an unknown address waits for them, because a response
+   * The inspections of containers that are in flight. A DNS query from an unknown address waits for them, because a response
    * may reveal which container sent the query. `until` is the deadline for that wait.
    */
-  readonly #pendingRequests = new Set<{ readonly until: Millis }>()
+  readonly #pendingReads = new Set<{ readonly until: Millis }>()
+  readonly #listeners: (() => void)[] = []
   #connection: AbortController | undefined
   #hasListed = false
+  #hasEverListed = false
   #version: string | undefined
   /** Which dockerd process we last tried to connect to, and the earliest time to try again. */
   #lastAttempt = { instance: '', retryAt: 0 }
@@ -105,7 +107,10 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#deps = deps
     this.#metadata = new ContainerMetadataSync({
       ...deps,
-      onMetadataStored: (address) => this.#awaitingMetadata.delete(address),
+      onMetadataStored: (address) => {
+        if (this.#awaitingMetadata.delete(address)) this.#announceChange()
+      },
+      onIndexChange: this.#announceChange,
     })
     this.#index = this.#metadata.index
     this.#health = new DockerHealthMonitor(deps)
@@ -127,37 +132,32 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     this.#pollLoop = runRepeatedly(clock, () => this.#poll().then(() => pollMs))
   }
 
-  get revision(): number {
-    return this.#index.revision
-  }
-
   get hasStoredAccessLabel(): boolean {
     return this.#metadata.hasStoredAccessLabel
   }
 
-  containerAt(address: string): DockerContainerView | undefined {
-    return this.#index.at(address)
+  get containers(): readonly DockerContainer[] | undefined {
+    return this.#hasEverListed ? this.#index.all : undefined
   }
 
-  otherAddresses(): readonly Address[] {
-    return this.#index.otherAddresses()
+  get pendingAddresses(): string[] {
+    const now = this.#deps.clock.now()
+    if (this.#failures > 0) return []
+    return [...this.#awaitingMetadata].flatMap(([address, until]) => (now < until ? address : []))
   }
 
-  isPending(text: string): boolean {
-    if (this.#failures > 0 || this.#awaitingMetadata.size + this.#pendingRequests.size === 0)
-      return false
-    const { clock, agentControl } = this.#deps
-    const now = clock.now()
-    const address = parseAddress(text)
-    if (address && agentControl.view().ipam.at(address))
-      return now < (this.#awaitingMetadata.get(text) ?? 0)
-    // An unknown address may belong to a container that is just starting. Treat the address as pending while Docker
-    // still owes us the metadata of any container.
-    const deadlines = [
-      ...this.#awaitingMetadata.values(),
-      ...[...this.#pendingRequests].map(({ until }) => until),
-    ]
-    return !this.#index.at(text) && deadlines.some((until) => now < until)
+  get isPending(): boolean {
+    const now = this.#deps.clock.now()
+    const isReading = this.#pendingReads.values().some(({ until }) => now < until)
+    return (this.#failures === 0 && isReading) || this.pendingAddresses.length > 0
+  }
+
+  subscribe(listener: () => void): void {
+    this.#listeners.push(listener)
+  }
+
+  readonly #announceChange = (): void => {
+    for (const listener of this.#listeners) listener()
   }
 
   /** Docker loads br_netfilter at each start before version 27.3. Also true while its version is unknown. */
@@ -196,6 +196,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   #holdDnsQueries({ address, mac }: Lease): void {
     if (mac !== '')
       this.#awaitingMetadata.set(address.text, this.#deps.clock.now() + metadataTimeoutMs)
+    this.#announceChange()
   }
 
   get #isConnected(): boolean {
@@ -238,8 +239,10 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
   async #watchEvents(connection: AbortController): Promise<never> {
     const { signal } = connection
     const failed = (thrown: unknown) => this.#handleFailure(connection, thrown)
-    const changes = await this.#trackRequest(() => this.#subscribeAndList(signal))
+    const changes = await this.#subscribeAndList(signal)
     this.#hasListed = true
+    this.#hasEverListed = true
+    this.#announceChange()
     this.#isContainerExpected = false
     this.#failures = 0
     this.#reportProblem(undefined)
@@ -299,12 +302,6 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     }
   }
 
-  async #trackRequest<T>(sendRequest: () => Promise<T>): Promise<T> {
-    const request = { until: this.#deps.clock.now() + metadataTimeoutMs }
-    this.#pendingRequests.add(request)
-    return sendRequest().finally(() => this.#pendingRequests.delete(request))
-  }
-
   #handleFailure(connection: AbortController, thrown: unknown): void {
     if (connection.signal.aborted) return
     connection.abort()
@@ -325,9 +322,15 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
       await this.#metadata.syncStartingContainer({ id, network: joined })
   }
 
-  #readContainer(id: string): Promise<void> {
-    return this.#trackRequest(async () => {
+  async #readContainer(id: string): Promise<void> {
+    const read = { until: this.#deps.clock.now() + metadataTimeoutMs }
+    this.#pendingReads.add(read)
+    this.#announceChange()
+    try {
       if (await this.#metadata.syncContainer(id)) this.#health.clearContainerDown(id)
-    })
+    } finally {
+      this.#pendingReads.delete(read)
+      this.#announceChange()
+    }
   }
 }

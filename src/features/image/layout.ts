@@ -15,6 +15,11 @@ export const previousContainerName = 'starling-previous'
 /** Runs `up` and `down` with the agent's privileges. Docker allows a name only once, so it is also a lock. */
 export const setupContainerName = 'starling-setup'
 
+export const resolverContainerName = 'starling-resolver'
+/** The old resolver's container has this name until the new one runs. */
+export const previousResolverName = 'starling-resolver-previous'
+export const resolverDirectory = '/run/starling/names'
+
 /** Marks the containers that `starling up` has made. */
 export const definitionLabel = 'org.starling.definition'
 

@@ -1,28 +1,34 @@
-/**
- * Runs the DNS server on the gateway addresses (this host's own addresses on the container bridge), and rebinds it when
- * they change.
- */
+/** Feeds the resolver, watches it, and tells runtimes where it is. */
 
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { removeRunFiles } from '../../adapters/host/own-files.ts'
 import { declarationOf } from '../../core/addresses/declared-networks.ts'
-import { clusterDomain, clusterNameserverByFamily } from '../../core/addresses/dns-names.ts'
-import type { Address } from '../../core/ip/address.ts'
+import {
+  clusterDomain,
+  clusterNameserverByFamily,
+  markSearchDomain,
+} from '../../core/addresses/dns-names.ts'
+import { parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
+import { families } from '../../core/kernel/tables/table.ts'
 import { makeTraceStep } from '../../core/paths/explain/trace-step.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
-import { errorCodeOf } from '../../ports/errors.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { FlowTraceHook } from '../../ports/host-inspector.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import { SerialQueue } from '../../ports/serial-queue.ts'
-import { dnsListenPort } from './core/table.ts'
-import { DnsForwarder } from './dns-forwarder.ts'
-import type { DnsSettings } from './feature.ts'
+import type { DockerContainer } from '../offers.ts'
+import { fileNames } from './core/files.ts'
+import { type DnsSettings, resolverFilesOf } from './feature.ts'
+import { openFileStore } from './file-store.ts'
+import { FileWriter } from './file-writer.ts'
 import { HostResolvers } from './host-resolvers.ts'
-import { type DnsListener, listenForDns } from './listener.ts'
-import { findOwnResolvers } from './own-resolvers.ts'
-import { NameResponder } from './responder.ts'
+import { resolvConfPath } from './resolv-conf.ts'
+import { ResolverWatch } from './resolver-watch.ts'
 
 const refreshIntervalMs = 1_000
+const clusterNameservers = Object.values(clusterNameserverByFamily).map(({ text }) => text)
 
 export async function start(
   context: DaemonContext<DnsSettings>,
@@ -30,116 +36,95 @@ export async function start(
   const { config, agentControl, clock, offers, deliver, reportProblem } = context
   const { docker } = offers
   const view = agentControl.view()
-  const { names } = view
+  const { nameSources: names } = view
   if (!names) return undefined
-  const configuredResolvers = config.dnsResolver
-  const chosen =
-    configuredResolvers.length > 0
-      ? configuredResolvers.filter((each) => each !== 'none')
-      : undefined
-  const forwarder = new DnsForwarder(clock, 53)
-  const resolvers = new HostResolvers(forwarder, chosen, deliver)
-  const responder = new NameResponder({
-    names,
+  const files = resolverFilesOf(config)
+  const { directory } = files
+  const isConfigured = config.dnsResolver.length > 0
+  const resolvers = new HostResolvers(
+    isConfigured ? config.dnsResolver.filter((each) => each !== 'none') : undefined,
+  )
+  const watch = new ResolverWatch(context, directory)
+  const reportUpstream = createProblemReporter(reportProblem, {
+    code: 'dns-no-resolver',
+    subject: isConfigured ? 'dnsResolver' : resolvConfPath,
+  })
+  const writer = new FileWriter({
     clock,
-    docker,
     view,
-    forwarder,
-    allowFrom: config.firewall?.allowFrom,
+    names,
+    docker,
+    store: openFileStore(files),
+    allowFrom: config.firewall?.allowFrom ?? [],
+    settings: () => ({
+      resolver: watch.id,
+      upstream: resolvers.upstream,
+      searchDomains: resolvers.searchDomains,
+      pools: config.pools.map(({ prefix, subnetLength }) => [prefix.family, subnetLength]),
+    }),
+    report: createProblemReporter(reportProblem, { code: 'dns-outdated', subject: directory }),
   })
-  const report = createProblemReporter(reportProblem, {
-    code: 'dns-failed',
-    subject: `port ${dnsListenPort}`,
+  let described: readonly DockerContainer[] | undefined
+
+  const refresh = coalesceRuns(async () => {
+    const gateways = names.subnets.map(gatewayOf)
+    const own = [...clusterNameservers, ...gateways.map(({ text }) => text)]
+    await resolvers.refresh(({ text }) => own.includes(text))
+    watch.setGateways(families.flatMap((v) => gateways.find(({ family }) => family === v) ?? []))
+    if (gateways.length === 0) return
+    if (existsSync(join(directory, fileNames.self))) writer.update()
+    else writer.rewriteAll()
+    await watch.check()
+    reportUpstream(watch.status && resolvers.explainFailure(watch.status.down))
+    if (docker?.containers === described) return
+    described = docker?.containers
+    deliver({ type: 'dns-clients-changed', addresses: (described ?? []).flatMap(sideAddressesOf) })
   })
-  /** Maps each gateway address to its DNS listener, or to an error code if binding failed. */
-  const listeners = new Map<string, DnsListener | string>()
-
-  // Returns the addresses to listen on: the gateway of each local subnet. This includes subnets that the node no longer
-  // owns, because containers that remain in them still query the old gateway.
-  const gateways = (): Map<string, Address> => {
-    // The allocator has no subnet until the firewall's rules are written, but running containers need names before that.
-    const subnets = view.own.claims.map(({ prefix }) => prefix)
-    for (const { lease } of view.kept) subnets.push(lease.subnet)
-    return new Map(subnets.map(gatewayOf).map((gateway) => [gateway.text, gateway]))
-  }
-
-  const reconcileListeners = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
-    for (const [text, listener] of listeners) {
-      if (wanted.has(text)) continue
-      if (typeof listener === 'object') listener.close()
-      listeners.delete(text)
-    }
-    for (const [text, gateway] of wanted) {
-      if (typeof listeners.get(text) === 'object') continue
-      listeners.set(text, await listenForDns(gateway, dnsListenPort, responder).catch(errorCodeOf))
-    }
-    for (const listener of listeners.values())
-      if (typeof listener === 'object') listener.sendHeartbeat()
-    const [failed] = [...listeners].filter(([, state]) => isBindFailure(state))
-    report(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
-  }
-  const listenerUpdates = new SerialQueue()
-  const queueListenerUpdate = (wanted = gateways): Promise<void> =>
-    listenerUpdates.run(() => reconcileListeners(wanted()))
-
   const unsubscribe = context.effects.subscribe({
-    'bridge-configured': () => void queueListenerUpdate(),
+    'bridge-configured': () => void refresh(),
+    'names-changed': ({ node }) => writer.update(node),
+    'services-changed': () => writer.update(),
   })
-  let reportedRevision = 0
-  const refreshLoop = runRepeatedly(clock, async () => {
-    const own = gateways()
-    await resolvers.refresh(
-      ({ family, text }) => own.has(text) || text === clusterNameserverByFamily[family].text,
-    )
-    await queueListenerUpdate()
-    if (docker && docker.revision !== reportedRevision) {
-      reportedRevision = docker.revision
-      deliver({ type: 'dns-clients-changed', addresses: docker.otherAddresses() })
-      const ownResolvers = findOwnResolvers(view.ipam.leases(), docker)
-      deliver({ type: 'own-resolvers-changed', ownResolvers })
-    }
-    return refreshIntervalMs
-  })
-  await refreshLoop.firstRun
+  docker?.subscribe(writer.update)
+  await resolvers.refresh(() => false)
+  const refreshLoop = runRepeatedly(clock, () => refresh().then(() => refreshIntervalMs))
   offers.dns = {
     settingsFor(leases) {
-      // Use the gateways of the container's subnets as its nameservers. The container can reach its gateways directly,
-      // but would need a default route to reach the cluster-wide resolver address.
-      const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
-      const nameservers = [...all].filter((gateway) => !isBindFailure(listeners.get(gateway)))
-      if (nameservers.length === 0 || names.lacksRedirect) return undefined
-      return { nameservers, search: [...new Set([clusterDomain, ...resolvers.searchDomains])] }
+      if (watch.isBlocked || names.redirect.isMissing) return undefined
+      // A container reaches its gateways directly, but would need a default route for the cluster's address.
+      const nameservers = [...new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))]
+      const others = resolvers.searchDomains.filter((each) => each !== clusterDomain)
+      return { nameservers, search: [clusterDomain, ...new Set(others.map(markSearchDomain))] }
     },
   }
   return {
     async close() {
       unsubscribe()
+      writer.close()
       await refreshLoop.stop()
-      await queueListenerUpdate(() => new Map())
-      forwarder.close()
+      // The resolver ends with its files.
+      if (view.phase === 'left') removeRunFiles(files)
     },
   }
 }
 
+/** The queries of a container that asks the cluster's address follow its default route. */
+const sideAddressesOf = ({ resolvers, endpoints, leased = '' }: DockerContainer) =>
+  (resolvers.some((each) => clusterNameservers.includes(each)) ? endpoints : [])
+    .filter(({ addresses }) => !addresses.includes(leased))
+    .flatMap(({ addresses }) => addresses.flatMap((text) => parseAddress(text) ?? []))
+
 /** Points out a Docker container that resolves no remote names. The step is `ok`, because its packets pass. */
 export const traceFlow: FlowTraceHook = ({ from }, { ipam }, { docker }) => {
   const lease = ipam.at(from)
-  const container = docker?.containerAt(from.text)
+  const container = docker?.containers?.find(({ endpoints }) =>
+    endpoints.some(({ addresses }) => addresses.includes(from.text)),
+  )
   if (!lease?.workload || !container || declarationOf(lease.workload)) return {}
+  const ours = [...clusterNameservers, ...ipam.subnets.map(({ gateway }) => gateway.text)]
+  if (ours.some((text) => container.resolvers.includes(text))) return {}
   const nameserver = clusterNameserverByFamily[from.family]
-  const ours = [
-    ...Object.values(clusterNameserverByFamily),
-    ...ipam.subnets.map(({ gateway }) => gateway),
-  ]
-  if (ours.some(({ text }) => container.resolvers.includes(text))) return {}
   const fix = `start it with ${lease.workload.project ? 'starling compose' : `--dns ${nameserver.text}`}`
   const message = `${lease.workload.name} was not given starling's resolver, and finds no names of other hosts: ${fix}`
   return { leaving: makeTraceStep('resolver', 'ok', message) }
 }
-
-/**
- * Whether a listener's state is a bind error. EADDRNOTAVAIL does not count, because it only means that the bridge lacks
- * the gateway address. That is either temporary or reported as a separate problem.
- */
-const isBindFailure = (state: unknown): boolean =>
-  typeof state === 'string' && state !== 'EADDRNOTAVAIL'

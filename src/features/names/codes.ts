@@ -1,6 +1,11 @@
 /** Defines the diagnostic codes and messages for container DNS. */
 
-import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
+import {
+  defineProblem,
+  errorMessage,
+  type ReportedProblemFields,
+  warningMessage,
+} from '../../core/codes/code.ts'
 import { commandsOr, type FirewallCommands } from '../../core/codes/host.ts'
 import { formatCountedNoun } from '../../core/text/format-list.ts'
 
@@ -13,20 +18,31 @@ declare module '../../core/vocabulary/note.ts' {
 export const dnsMessages = {
   'dns-failed': defineProblem<ReportedProblemFields>({
     meaning:
-      "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",
+      'The resolver does not run, or another program has its port. Routing goes on, but containers cannot look up names.',
     examples: [{ subject: 'port 7853', reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)' }],
     describe: ({ subject, reason }) =>
       warningMessage(
         `containers cannot look up names on ${subject}: ${reason}`,
-        'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false',
+        reason.startsWith('cannot listen')
+          ? 'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false'
+          : 'run starling up, which starts it; its log is that of starling-resolver',
       ),
-    check: '`ss -tulpn sport 7853`',
-    fix: 'Free the port; the agent tries again every second. Restart the containers that started meanwhile.',
+    check:
+      '`ss -tulpn sport 7853`; `journalctl -u starling-resolver` or `docker logs starling-resolver`',
+    fix: 'Run `starling up`. If the port was taken, free it first, and restart the containers that started meanwhile.',
+  }),
+  'dns-outdated': defineProblem<ReportedProblemFields>({
+    meaning:
+      'The agent cannot write the files from which the resolver answers, so its answers go stale.',
+    examples: [{ subject: '/run/starling/names', reason: 'ENOSPC: no space left on device' }],
+    describe: ({ subject, reason }) =>
+      errorMessage(`cannot write the names to ${subject}: ${reason}`, 'make room there'),
+    check: '`df /run`',
   }),
   /** `subject` is where the resolvers are configured: resolv.conf or the `dnsResolver` setting. */
   'dns-no-resolver': defineProblem<ReportedProblemFields>({
     meaning:
-      'The agent has no resolver that answers, so containers that use it find only the names of the cluster.',
+      'The host has no resolver that answers, so containers that use ours find only the names of the cluster.',
     examples: [
       { subject: '/etc/resolv.conf', reason: 'lists only resolvers that do not answer (10.0.1.1)' },
     ],

@@ -9,7 +9,9 @@ import { makeParseError, type SettingParser, withKeyword } from '../../config/pa
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { natModules } from '../../core/text/kernel-modules.ts'
 import { defineFeature } from '../feature.ts'
+import { managedDirectoryVariable } from '../offers.ts'
 import { dnsMessages } from './codes.ts'
+import { fileNamePattern } from './core/files.ts'
 import { dnsRedirectTable } from './core/table.ts'
 
 /** Parses the IP address of an upstream DNS server. Rejects unroutable addresses, except loopback. */
@@ -27,7 +29,7 @@ const settings = assignSettingsToGroup('Host network', {
   dns: defineBooleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
-    tradeOffs: 'Needs nft, and port 7853 of the gateway.',
+    tradeOffs: 'Needs nft, port 7853, and a second process.',
     bounds: 'true or false; not with kubernetes or bridge none',
     valueForNewHost: 'true',
   }),
@@ -41,8 +43,19 @@ const settings = assignSettingsToGroup('Host network', {
 
 export type DnsSettings = typeof settings
 
+/** The service's unit and the agent's container set this, because a socket unit or another container runs the resolver. */
+export const isResolverManaged: boolean = Boolean(process.env[managedDirectoryVariable])
+
+/** They lie beside the agent's socket, so that each agent of a host has its own. */
+export const resolverFilesOf = ({ socket }: { readonly socket: string }) => ({
+  directory:
+    process.env[managedDirectoryVariable] ||
+    `${socket}.names`.replace(/\bstarling\.sock\.names$/, 'names'),
+  pattern: fileNamePattern,
+})
+
 const dnsRedirectModules = {
-  modules: [...natModules, 'nft_nat', 'nft_masq', 'nft_ct'],
+  modules: [...natModules, 'nft_nat'],
   consequence: 'containers resolve no names',
 } as const
 
@@ -68,6 +81,7 @@ export const namesFeature = defineFeature({
         ]
       : [],
   isEnabled: ({ dns }) => dns,
+  runFiles: resolverFilesOf,
   stateMachine: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),
   api: () => import('./api.ts'),

@@ -2,14 +2,30 @@
 
 import packet, { type Answer, type Question } from 'dns-packet'
 import { clusterDomain } from '../../core/addresses/dns-names.ts'
-import type { Address } from '../../core/ip/address.ts'
-import {
-  type DnsLookupResult,
-  type DnsRecordData,
-  type NonAddressRecordData,
-  soaRecord,
-  ttlSeconds,
-} from './zone.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+
+/** The data of a record, whose name is always the queried name. A string is an address. */
+type DnsRecordData = string | NonAddressRecordData
+type NonAddressRecordData = Pick<
+  Answer & { type: 'PTR' | 'SOA' | 'CNAME' | 'TXT' },
+  'type' | 'data'
+>
+
+export interface DnsLookupResult {
+  /** Undefined if the queried name does not exist (NXDOMAIN). */
+  readonly answers: readonly DnsRecordData[] | undefined
+  /** The zone whose SOA record goes in a negative response. */
+  readonly zone: string
+}
+
+/** The TTL is short, because a container may get a new address when it restarts. */
+const ttlSeconds = 1
+
+/** The SOA record, which tells caches how long to keep a negative response. */
+export const soaRecord: NonAddressRecordData = {
+  type: 'SOA',
+  data: { mname: clusterDomain, rname: clusterDomain, serial: 1, minimum: ttlSeconds },
+}
 
 export type DnsTransport = 'udp' | 'tcp'
 
@@ -196,7 +212,7 @@ interface ResponseContents {
 function encode({ bytes, questionEnd, edns }: DnsQuery, contents: ResponseContents): Buffer {
   const { code, flags = 0, answers = [], authorities = [] } = contents
   const additionals = edns ? [optRecord(code, edns.flags)] : []
-  const records = [...answers, ...authorities, ...additionals]
+  const records = answers.concat(authorities, additionals)
   const response = Buffer.allocUnsafe(
     records.reduce((sum, { length }) => sum + length, questionEnd),
   )
@@ -221,22 +237,54 @@ function encode({ bytes, questionEnd, edns }: DnsQuery, contents: ResponseConten
  * names, so we encode the record with the one-byte name `.` and replace that byte with the pointer.
  */
 const encodeAnswer = (data: DnsRecordData): Buffer =>
-  'family' in data
+  typeof data === 'string'
     ? addressRecord(data)
     : Buffer.concat([pointerToQuestion, encodeRecord('.', data).subarray(1)])
 const pointerToQuestion = Buffer.from([0xc0, dnsHeaderLength])
 
-function addressRecord({ family, value }: Address): Buffer {
-  const length = family === 4 ? 4 : 16
-  const record = Buffer.allocUnsafe(12 + length)
-  record.set(pointerToQuestion)
-  record.writeUInt16BE(addressType[family], 2)
-  record.writeUInt16BE(internetClass, 4)
-  record.writeUInt32BE(ttlSeconds, 6)
-  record.writeUInt16BE(length, 10)
-  if (family === 4) record.writeUInt32BE(Number(value), 12)
-  else record.write(value.toString(16).padStart(32, '0'), 12, 'hex')
+function addressRecord(text: string): Buffer {
+  const family = text.includes(':') ? 6 : 4
+  const record = Buffer.allocUnsafe(family === 4 ? 16 : 28)
+  record.set(addressRecordHeads[family])
+  if (family === 6)
+    record.write(parseAddress(text)?.value.toString(16).padStart(32, '0') ?? '', 12, 'hex')
+  // The libraries take as long for this as the rest of a lookup.
+  else
+    for (let at = 0, octet = 12, value = 0; at <= text.length; at += 1) {
+      const digit = text.charCodeAt(at) - 0x30
+      if (!(digit >= 0)) record[octet++] = value
+      value = digit >= 0 ? 10 * value + digit : 0
+    }
   return record
+}
+
+const addressRecordHeads = {
+  4: Buffer.from([
+    ...pointerToQuestion,
+    0,
+    addressType[4],
+    0,
+    internetClass,
+    0,
+    0,
+    0,
+    ttlSeconds,
+    0,
+    4,
+  ]),
+  6: Buffer.from([
+    ...pointerToQuestion,
+    0,
+    addressType[6],
+    0,
+    internetClass,
+    0,
+    0,
+    0,
+    ttlSeconds,
+    0,
+    16,
+  ]),
 }
 
 function optRecord(code: number, flags: number): Buffer {

@@ -1,5 +1,7 @@
 /** Reads the resolvers, search domains and options of a resolv.conf as the C library does. */
 
+import type { Upstream } from './core/files.ts'
+
 export const resolvConfPath = '/etc/resolv.conf'
 
 export interface ResolvConf {
@@ -9,12 +11,7 @@ export interface ResolvConf {
   readonly options: ResolverOptions
 }
 
-export interface ResolverOptions {
-  /** `use-vc`: every query goes over TCP. */
-  readonly isTcpOnly?: boolean
-  /** `timeout:N`: how long to wait for a resolver before trying the next. */
-  readonly timeoutMs?: number
-}
+type ResolverOptions = Omit<Upstream, 'servers'>
 
 const timeoutSecondsMax = 30
 

@@ -20,6 +20,7 @@ import { rulesThatAllowConnection } from '../../../src/features/policy/core/allo
 import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import type { TestHost } from '../../core/agent/harness.ts'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
+import { lookUp } from '../names/files-in-memory.ts'
 import {
   findContainerInAppliedPolicy,
   hostOptionsWithPolicyFeature,
@@ -37,7 +38,6 @@ const declare = (service: string, networks: readonly string[]): NetworkDeclarati
     aliases: [service],
     isInternal: name.endsWith('back') || undefined,
   })),
-  hasLocalAliases: true,
 })
 
 const shop: AssignedProject = {
@@ -108,9 +108,8 @@ function startCluster() {
 const composeOf = (host: TestHost) => host.agent.view().compose ?? assert.fail()
 
 function resolve(host: TestHost, from: string, name: string) {
-  const client = host.agent.view().ipam.at(parseAddressOrThrow(from)) ?? assert.fail()
-  const found = composeOf(host).resolve({ name, client, docker: undefined, turn: 0 })
-  return typeof found === 'object' ? found.map(({ text }) => text).sort() : found
+  const found = lookUp(host, name, { from })
+  return found === 'outside' || found === 'unknown' ? undefined : found
 }
 
 function mayCall(host: TestHost, from: string, to: string): boolean {
@@ -178,20 +177,26 @@ test("a container without the label is on its project's default network, whateve
   assert.equal(composeOf(h2).placementsIn('shop', ['old'])[0]?.state, 'unknown')
 })
 
-test("Docker's answer goes first only while no other host has one of the names", () => {
+test('a name leads to the replicas of all hosts, and a missing one to no machine of the LAN', () => {
   const { cluster, h1, h2, run, describeDocker } = startCluster()
-  describeDocker(h1, [])
+  const file = {
+    services: [],
+    internalNetworks: [],
+    aliases: ['shop_default/sql', 'shop_back/nas'],
+  }
+  describeDocker(h1, [], { projects: [{ ...shop, file }] })
   const db = run(h1, 'shop-db', ['shop_default'])
-  run(h2, 'shop-web', ['shop_default'])
   run(h2, 'blog-db', ['blog_default'])
-  assert.ok(composeOf(h1).hasOnlyLocalNames('shop'))
   const replica = run(h2, 'shop-db', ['shop_default'])
   assert.deepEqual(resolve(h1, db, 'db'), [db, replica].sort())
-  assert.ok(!composeOf(h1).hasOnlyLocalNames('shop'))
   stopContainer(h2, 'shop-db')
   cluster.advance(3_000)
-  assert.ok(composeOf(h1).hasOnlyLocalNames('shop'))
-  assert.deepEqual([resolve(h1, db, 'mail'), resolve(h1, db, 'nas')], ['missing', undefined])
+  assert.deepEqual(
+    ['db', 'mail', 'sql', 'nas', 'mail.laN', 'mail.lan', 'nas.laN'].map((name) =>
+      lookUp(h1, name, { from: db }),
+    ),
+    [[db], 'missing', 'missing', 'outside', 'unknown', 'outside', 'outside'],
+  )
 })
 
 test('an undescribed container stays inside only while it could be an internal one', () => {

@@ -9,9 +9,11 @@ import { createDnsResponderFixture, sampleDnsNameList } from '../names/responder
 
 function withDocker(names: string) {
   const unnamed = new Set<string>()
-  const index = new ContainerIndex(({ network, addresses: [text = ''] }) =>
-    network === 'starling' ? parseAddress(text) : undefined,
-  )
+  const index = new ContainerIndex({
+    leasedAddressOf: ({ network, addresses: [text = ''] }) =>
+      network === 'starling' ? parseAddress(text) : undefined,
+    onChange: () => undefined,
+  })
   /** `places`: its address on each network. */
   const inDocker = (name: string, places: Readonly<Record<string, string>>) => {
     const endpoints = Object.entries(places).map(([network, address]) => {
@@ -43,12 +45,16 @@ function withDocker(names: string) {
     })
   }
   const served = createDnsResponderFixture(names, {
-    get revision() {
-      return index.revision
+    get containers() {
+      return index.all
     },
-    containerAt: (address) => index.at(address),
-    otherAddresses: () => [],
-    isPending: (address) => unnamed.has(address),
+    get pendingAddresses() {
+      return [...unnamed]
+    },
+    get isPending() {
+      return unnamed.size > 0
+    },
+    subscribe: () => undefined,
   })
   return { ...served, index, inDocker, unnamed }
 }
@@ -69,6 +75,7 @@ it("answers from the asker's own networks first, at any of its addresses", async
     assert.deepEqual(await ask(db, 'A', { from }), ['172.20.0.2'])
     assert.deepEqual(await ask('cache', 'A', { from }), ['172.20.0.2'])
   }
+  assert.deepEqual(await ask('3.2.0.192.in-addr.arpa', 'PTR', { from: leased }), ['Web.backend'])
   assert.deepEqual(await ask(web, 'A', { from: neighbour }), ['172.20.0.2'])
   assert.equal(await ask(db, 'A', { from: '192.0.2.3' }), rcode.nxDomain)
   index.disconnect('Web', 'backend')
@@ -77,7 +84,7 @@ it("answers from the asker's own networks first, at any of its addresses", async
 })
 
 it('refuses no client about whom Docker may still tell', async () => {
-  const { ask, inDocker, unnamed, clock, responder } = withDocker('')
+  const { ask, inDocker, unnamed, clock, responder, files } = withDocker('')
   unnamed.add('192.0.2.2')
   const waiting = [
     ask('example.test', 'A', { from: '192.0.2.2' }),
@@ -85,6 +92,7 @@ it('refuses no client about whom Docker may still tell', async () => {
   ]
   inDocker('app', { backend: '192.0.2.2' })
   unnamed.clear()
+  files.update()
   await clock.advance(20)
   assert.deepEqual(await Promise.all(waiting), ['forwarded', true])
 })
@@ -95,8 +103,8 @@ it("waits for a container's project, but not with names outside", async () => {
   const waiting = ask('db')
   assert.equal(await ask('example.test'), 'forwarded')
   await clock.advance(500)
-  hear(sampleDnsNameList)
   unnamed.clear()
+  hear(sampleDnsNameList)
   await clock.advance(20)
   assert.deepEqual(await waiting, ['172.20.0.2'])
 })

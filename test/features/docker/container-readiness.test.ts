@@ -56,6 +56,7 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
       engine: createDockerClient(fake.host),
       reportProblem: () => undefined,
       onMetadataStored: () => undefined,
+      onIndexChange: () => undefined,
     })
     await metadata.syncContainer('c')
     await metadata.close()

@@ -79,7 +79,7 @@ async function observe({ labels = {}, listed, aliases, naming }: Start) {
   })
   await delivered.promise
   await nextTurn()
-  const holdsQueries = watcher.isPending(address)
+  const holdsQueries = watcher.pendingAddresses.includes(address)
   await watcher.close().then(fake.stop)
   return { names: agentControl.leases.get(address)?.naming?.names ?? [], holdsQueries }
 }

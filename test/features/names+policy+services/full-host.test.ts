@@ -41,10 +41,12 @@ function assertKnowsAll(host: TestHost, origin: TestHost): void {
   const leases = origin.agent.view().ipam.leases()
   assert.equal(leases.length, 2 * full)
   const members = new Set(policy?.source.find?.('backend').flatMap(({ addresses }) => addresses))
+  const all = [...(names?.all() ?? [])]
+  const named = new Map(all.map((each) => [each.names[0], each.addresses]))
   for (const { address, naming } of leases) {
     const [name = ''] = naming?.names ?? []
     const isHere = ({ family }: { family: number }) => family === address.family
-    assert.deepEqual(names?.resolve({ name, project: '' }, 0).filter(isHere), [address])
+    assert.deepEqual(named.get(name)?.filter(isHere), [address])
     assert.ok(members.has(address.text))
     const served = services?.addressesOf(name).find(isHere) ?? assert.fail(name)
     assert.deepEqual(translationOf?.(served)?.targets, [address])

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseAddressOrThrow } from '../../core/fixtures.ts'
-import { createDnsResponderFixture, emptyDockerContainersView } from '../names/responder-fixture.ts'
+import type { DockerContainer } from '../../../src/features/offers.ts'
+import { createDnsResponderFixture } from '../names/responder-fixture.ts'
 import {
   createStateMachine,
   runContainer,
@@ -15,13 +15,12 @@ import {
 const full = (name: string): string => `${name}.starling.internal`
 
 test("a service's name gives its address, in its project even before the asker's other networks", async () => {
-  const onOwnNetwork = {
-    leased: undefined,
-    resolvers: [],
-    hasNeighbour: () => false,
-    resolve: (name: string) => (name === 'api' ? [parseAddressOrThrow('192.0.2.3')] : []),
+  const docker = {
+    containers: [] as DockerContainer[],
+    pendingAddresses: [],
+    isPending: false,
+    subscribe: () => undefined,
   }
-  const docker = { ...emptyDockerContainersView, containerAt: () => onOwnNetwork }
   const { ask, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
@@ -29,8 +28,22 @@ test("a service's name gives its address, in its project even before the asker's
   )
   const own = runContainer(cluster, host, 'api.shop')
   const address = serviceAddressSeenBy(host, 'api.shop') ?? ''
-  const shop = { from: containerOf('shop') }
-  const blog = { from: containerOf('blog') }
+  const shop = { from: containerOf('shop', 'docker') }
+  const blog = { from: containerOf('blog', 'docker') }
+  const onOwnNetwork = (name: string, address: string, leased?: string): DockerContainer => ({
+    name,
+    leased,
+    resolvers: [],
+    endpoints: [
+      { network: 'own', addresses: [address], names: [name] },
+      { network: '', addresses: leased ? [leased] : [], names: [] },
+    ],
+  })
+  docker.containers = [
+    onOwnNetwork('api', '192.0.2.3'),
+    onOwnNetwork('one', '192.0.2.4', shop.from),
+    onOwnNetwork('two', '192.0.2.5', blog.from),
+  ]
   for (const name of ['api', full('api'), full('API.shop')])
     assert.deepEqual(await ask(name, 'A', shop), [address])
   assert.deepEqual(await ask(full('api.shop'), 'A', blog), [address])
@@ -45,11 +58,9 @@ test("a service's name gives its address, in its project even before the asker's
 })
 
 test('running containers win over an empty service', async () => {
-  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
-    '',
-    emptyDockerContainersView,
-    [createStateMachine],
-  )
+  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture('', undefined, [
+    createStateMachine,
+  ])
   const shop = { from: containerOf('shop') }
   runContainer(cluster, host, 'api.shop').stop()
   assert.deepEqual(await ask('api', 'A', shop), [serviceAddressSeenBy(host, 'api.shop')])
@@ -59,11 +70,9 @@ test('running containers win over an empty service', async () => {
 })
 
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
-  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
-    '',
-    emptyDockerContainersView,
-    [createStateMachine],
-  )
+  const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture('', undefined, [
+    createStateMachine,
+  ])
   const shop = { from: containerOf('shop') }
   runWorkload(cluster, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
@@ -82,7 +91,7 @@ test("a container that is called like a project's service does not get that name
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
   const { ask, hear, containerOf, cluster, host } = createDnsResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
-    emptyDockerContainersView,
+    undefined,
     [createStateMachine],
   )
   const shop = { from: containerOf('shop') }

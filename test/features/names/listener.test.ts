@@ -3,19 +3,21 @@
 import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { it } from 'node:test'
-import { parseAddress } from '../../../src/core/ip/address.ts'
-import { listenForDns } from '../../../src/features/names/listener.ts'
 import { frameForTcp, readTcpMessages } from '../../../src/features/names/message.ts'
+import { listenForDns } from '../../../src/features/names/resolver/listener.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
 
 it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {
   const host = '127.0.53.100'
   const port = await findFreePort()
   const slow = Promise.withResolvers<Buffer>()
-  const listener = await listenForDns(parseAddress(host) ?? assert.fail(), port, {
-    isClientAllowed: () => true,
-    respond: (query) => (`${query}` === 'slow' ? slow.promise : query),
-  })
+  const listener = await listenForDns(
+    { family: 4, udp: { address: host, port }, tcp: { host, port } },
+    {
+      isClientAllowed: () => true,
+      respond: (query) => (`${query}` === 'slow' ? slow.promise : query),
+    },
+  )
   t.after(listener.close)
   const queries = ['slow', 'quick'].map((text) => frameForTcp(Buffer.from(text)))
   const responses: string[] = []

@@ -7,7 +7,7 @@ import type { FeatureStateMachineFactory } from '../../../src/core/agent/feature
 import { features } from '../../../src/features/features.ts'
 import { createStateMachine } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
-import { NameResponder } from '../../../src/features/names/responder.ts'
+import { NameResponder } from '../../../src/features/names/resolver/responder.ts'
 import type { DockerContainersView } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
@@ -20,24 +20,18 @@ import {
   makeRecord,
   testNode,
 } from '../../core/fixtures.ts'
+import { FilesInMemory } from './files-in-memory.ts'
 
-export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
+export const fakeUpstreamResponse = packet.encode({ type: 'response' })
 
 export const sampleDnsNameList =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 
 const featureTables = features.flatMap((feature) => feature.tables ?? [])
 
-export const emptyDockerContainersView: DockerContainersView = {
-  revision: 0,
-  containerAt: () => undefined,
-  otherAddresses: () => [],
-  isPending: () => false,
-}
-
 export function createDnsResponderFixture(
   nameList: string,
-  docker = emptyDockerContainersView,
+  docker?: DockerContainersView,
   extraStateMachines: readonly FeatureStateMachineFactory[] = [],
 ) {
   const cluster = new TestCluster()
@@ -48,6 +42,7 @@ export function createDnsResponderFixture(
     pools,
   })
   cluster.advance(5_000)
+  const files = new FilesInMemory(host, docker)
   let seqno = 0
   let previous = ''
   const receive = (text: string) => {
@@ -62,6 +57,7 @@ export function createDnsResponderFixture(
     previous = text
     host.receive(testNode(2).signer(makeRecord(testNode(2), more)))
     cluster.settle()
+    files.update()
   }
   receive(nameList)
   const containerOf = (project: string, source: LeaseSource = 'cni', names = ['client']) => {
@@ -69,23 +65,20 @@ export function createDnsResponderFixture(
     const request = { ...makeLeaseRequest('', {}), attachment, naming: { names, project } }
     const commandId = host.command({ type: 'allocate', request })
     cluster.settle()
+    files.update()
     return formatAllocationResult(host.replies.get(commandId)).split(' ')[0] ?? ''
   }
   const clock = new FakeClock()
-  const view = host.agent.view()
-  const { services } = view
-  const state = {
-    self: view.self,
-    ipam: view.ipam,
-    ...(services && { services }),
+  const forwarded = { queries: [] as Buffer[], response: fakeUpstreamResponse as Buffer }
+  const forward = async ({ bytes }: { bytes: Buffer }) => {
+    forwarded.queries.push(bytes)
+    return forwarded.response
   }
-  const names = view.names ?? assert.fail()
   const responder = new NameResponder({
-    view: state,
-    names,
-    forwarder: { forward: async () => fakeUpstreamResponse },
+    directory: files.directory,
+    forwarder: { forward, findDown: () => [] },
     clock,
-    docker,
+    id: '',
   })
   const client = containerOf('')
   const ask = async (
@@ -94,6 +87,7 @@ export function createDnsResponderFixture(
     { from = client, transport = 'udp' as DnsTransport, more = {} as Packet } = {},
   ) => {
     const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
+    files.update()
     const response = await responder.respond(query, from, transport)
     if (!response || response === fakeUpstreamResponse) return response ? 'forwarded' : 'nothing'
     const { id, questions, answers = [], flag_tc: isCut } = packet.decode(response)
@@ -115,9 +109,11 @@ export function createDnsResponderFixture(
     responder,
     client,
     clock,
-    state,
+    files,
+    forwarded,
     /** Makes the DNS responder behave as if the agent had just started and not yet synchronised with its peers. */
-    startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
+    startJoining: () =>
+      Object.defineProperty(host.agent.view().nameSources, 'isInSync', { value: false }),
     cluster,
     host,
   }

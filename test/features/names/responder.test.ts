@@ -146,14 +146,35 @@ it('changes the order of several answers, and says if they do not fit', async ()
   assert.notDeepEqual(first, second)
 })
 
-it('waits for other nodes after a start, for three seconds', async () => {
-  const { ask, startJoining, clock, hear } = createDnsResponderFixture('172.20.0.9 db')
+it('waits for other nodes after a boot, but not with outside names, nor for an agent that has crashed', async () => {
+  const { ask, startJoining, clock, hear, files } = createDnsResponderFixture('172.20.0.9 db')
   startJoining()
   const waiting = ask('db')
+  assert.equal(await ask('example.test'), 'forwarded')
   await clock.advance(2_900)
   hear(sampleDnsNameList)
-  await clock.advance(100)
+  assert.ok(files.directory.self?.isJoining)
+  await clock.advance(10_100)
   assert.deepEqual(await waiting, ['172.20.0.2'])
+})
+
+it("lets no search domain complete one of the asker's names, and leaves the name as written to the LAN", async () => {
+  const { ask, forwarded } = createDnsResponderFixture(sampleDnsNameList)
+  for (const type of ['A', 'AAAA'] as const)
+    assert.equal(await ask('old.laN', type), rcode.nxDomain)
+  for (const name of ['old.lan', 'nas.laN', 'OLD.LAN']) assert.equal(await ask(name), 'forwarded')
+  assert.deepEqual(
+    forwarded.queries.map((each) => packet.decode(each).questions?.[0]?.name),
+    ['old.lan', 'nas.lan', 'OLD.LAN'],
+  )
+})
+
+it('gives tasks.NAME to a public domain of that name, and else to the containers', async () => {
+  const { ask, forwarded } = createDnsResponderFixture('172.20.0.2 app')
+  assert.equal(await ask('tasks.app'), 'forwarded')
+  assert.deepEqual(await ask('tasks.app.starling.internal'), ['172.20.0.2'])
+  forwarded.response = packet.encode({ type: 'response', flags: rcode.nxDomain })
+  assert.deepEqual(await ask('tasks.app'), ['172.20.0.2'])
 })
 
 it('answers no response and no scrap, and survives any bytes', async () => {

@@ -14,8 +14,6 @@ import { assignedServices } from '../core/plan/placement.ts'
 import { replicasOf } from '../core/plan/project.ts'
 import { admitsHost, deployWarnings, pinnedHostOf } from '../core/plan/stack.ts'
 import { describeWhereabouts, formatHosts } from '../core/plan/whereabouts.ts'
-import { isChosenName, isMisled, precedesSearchDomains } from '../core/search-domains.ts'
-import { composeLabelOf, listedDeclarationOf } from '../list-containers.ts'
 import { valuesOf } from './arguments.ts'
 import type { Findings } from './findings.ts'
 import { formatCommand, printNotice } from './notice.ts'
@@ -92,7 +90,6 @@ export function printWarnings(found: Findings, selection: Selection): void {
     ...(createsServices(command) ? unseenLabelWarnings(project, split, survey) : []),
     ...macAddressWarnings(plan, added),
     ...deployWarnings(project, added),
-    ...hiddenNameWarnings(found, selected),
     ...(createsServices(command) && named.length === 0 ? misplacedNotices(found) : []),
     ...(named.length === 0 ? pinnedNotices(found, nowhere) : []),
   ]
@@ -116,22 +113,6 @@ export async function assertNothingLeftOut(found: Findings, selection: Selection
       'compose-incomplete',
       `no host has ${formatShortList(names)}: on the host of your choice, run ${formatCommand(invocation, 'up', '-d', ...names)}`,
     )
-}
-
-function hiddenNameWarnings({ plan, docker }: Findings, selected: readonly string[]): string[] {
-  const members = plan.members.filter(({ name }) => selected.includes(name))
-  return members.flatMap(({ name: service, service: { hostname, container_name }, declaration }) =>
-    [hostname, container_name].flatMap((name = '') => {
-      if (!precedesSearchDomains(name) || !isChosenName(name, plan.project.name)) return []
-      const misled = docker.neighbours.filter((each) =>
-        isMisled(name, { client: listedDeclarationOf(each), holder: declaration }),
-      )
-      const names = misled.map((each) => composeLabelOf(each, 'project') ?? each.Names[0]?.slice(1))
-      return misled.length > 0
-        ? `Docker will answer ${name} with ${service} for ${formatShortList([...new Set(names.map(String))])} too: choose a name that they do not look up, or recreate them with starling compose`
-        : []
-    }),
-  )
 }
 
 const misplacedNotices = ({

@@ -1,4 +1,4 @@
-/** Refuses a command that would split, hide or mix up data, unless the operator says that this is meant. */
+/** Refuses a command that would split, hide or mix up data or names, unless the operator says that this is meant. */
 
 import { createInterface } from 'node:readline/promises'
 import { isatty } from 'node:tty'
@@ -14,8 +14,9 @@ import { hasFlag } from './arguments.ts'
 import { refusal } from './checks.ts'
 import { digestOfFile } from './file-digest.ts'
 import type { Findings } from './findings.ts'
+import { findHiddenNames } from './hidden-names.ts'
 import { formatCommand, printNotice } from './notice.ts'
-import type { Selection } from './selection.ts'
+import { createsServices, type Selection } from './selection.ts'
 
 interface Risk {
   readonly cause: string
@@ -26,9 +27,12 @@ interface Risk {
 /** A terminal is asked. Any other caller needs `--yes`. */
 export async function requireConsent(found: Findings, selection: Selection): Promise<void> {
   const { invocation, compose } = found
-  const risks = findRisks(found, selection)
+  if (hasFlag(invocation.options, 'yes', 'y')) return
+  const creates = createsServices(invocation.command) || invocation.command === 'config'
+  const hidden = creates ? await findHiddenNames(found, selection.selected) : []
+  const risks = [...findRisks(found, selection), ...hidden]
   const [first] = risks
-  if (!first || hasFlag(invocation.options, 'yes', 'y')) return
+  if (!first) return
   const refuse = () =>
     refusal(`${risks.map(({ cause }) => cause).join('; and ')}: ${first.fix}, or add --yes`)
   if (!isatty(0) || !isatty(2)) throw refuse()

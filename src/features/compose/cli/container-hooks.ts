@@ -14,6 +14,7 @@ import {
   type Endpoint,
   mountTargetsIn,
   type NewContainer,
+  withMountedFiles,
 } from '../core/plan/container.ts'
 import { mountedFilesOf, mountTargets } from '../core/plan/mounts.ts'
 import type { Plan, PlannedMember } from '../core/plan/networks.ts'
@@ -28,7 +29,7 @@ export type Declarations = Pick<AssignComposeRequest, 'add' | 'containers' | 'mo
 
 export interface ContainerHooksDeps {
   readonly plan: Plan
-  readonly docker: Pick<DockerFacts, 'containers' | 'dockerSocket'>
+  readonly docker: Pick<DockerFacts, 'containers' | 'neighbours' | 'dockerSocket'>
   /** The host's path of the agent's state directory. */
   readonly directory: string
   readonly overridePath: string
@@ -53,7 +54,7 @@ export class ContainerHooks implements ProxyHooks {
     const all = docker.containers.flatMap((container): Declarations[] => {
       const member = this.#memberOf(composeLabelOf(container, 'service'))
       const declaration = ownDeclarationOf(container)
-      if (!member || !declaration?.hasLocalAliases) return []
+      if (!member || !declaration || composeLabelOf(container, 'oneoff') !== 'False') return []
       const { Id: id, Names, Labels } = container
       const mac = fixedMacOf(declaration)
       const prefix = `compose-${plan.project.name}.`
@@ -93,7 +94,7 @@ export class ContainerHooks implements ProxyHooks {
       : undefined
     const add = oneOff === 'False' ? [service] : []
     if (!member) {
-      const id = await send(definition)
+      const id = await send(withMountedFiles(definition, this.#filesOfNetworkOwner(definition)))
       return id ? this.#declare(id, { add, containers: [], mounts: [] }) : undefined
     }
     const number = oneOff === 'False' ? composeLabelOf(definition, 'container-number') : undefined
@@ -157,6 +158,22 @@ export class ContainerHooks implements ProxyHooks {
   readonly #declareAll = coalesceRuns(() =>
     this.#deps.declare(joinDeclarations(this.#undeclared.splice(0))),
   )
+
+  /** As in Docker, a container that shares another one's network also shares its resolv.conf and its hosts. */
+  #filesOfNetworkOwner(definition: ContainerDefinition): NewContainer['files'] {
+    const { docker, directory } = this.#deps
+    const [, owner = ''] = /^container:(.*)/.exec(definition.HostConfig.NetworkMode) ?? []
+    const listed = [...docker.containers, ...docker.neighbours].find(
+      ({ Id, Names }) => Id === owner || Names.includes(`/${owner}`),
+    )
+    const ofListed = (listed?.Mounts ?? []).flatMap(({ Source: path }) => {
+      const kind = (['resolv', 'hosts'] as const).find((each) => path.endsWith(`.${each}`))
+      return kind && path.startsWith(join(directory, 'compose-')) ? { kind, path } : []
+    })
+    return (this.#byId.get(owner)?.files ?? ofListed).filter(
+      ({ kind }) => !mountTargetsIn(definition).includes(mountTargets[kind]),
+    )
+  }
 
   #memberOf(service: string | undefined): PlannedMember | undefined {
     return this.#deps.plan.members.find(({ name }) => name === service)

@@ -10,8 +10,8 @@ import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import { createDockerClient, type DockerClient } from '../../docker/docker-client.ts'
 import { daemonJsonPath } from '../../docker/dockerd.ts'
 import { composeLabelKey } from '../../docker/workload.ts'
+import { isChosenName } from '../core/names-in-docker.ts'
 import type { HostFacts } from '../core/plan/networks.ts'
-import { isChosenName } from '../core/search-domains.ts'
 import {
   composeLabelOf,
   type ListedContainer,
@@ -19,7 +19,8 @@ import {
   listedDeclarationOf,
 } from '../list-containers.ts'
 
-export interface DockerFacts extends Omit<HostFacts, 'node' | 'gateways' | 'internalNetworks'> {
+export interface DockerFacts
+  extends Omit<HostFacts, 'node' | 'gateways' | 'pools' | 'internalNetworks'> {
   readonly dockerSocket: string
   /** The project's containers. */
   readonly containers: readonly ListedContainer[]
@@ -135,7 +136,7 @@ const networksOf = ({ NetworkSettings }: ListedContainer): string[] =>
   Object.keys(NetworkSettings.Networks ?? {})
 
 /** Docker answers a member's host name, and another container's service. Generated names collide with nothing. */
-function chosenNamesOf(container: ListedContainer): string[] {
+export function chosenNamesOf(container: ListedContainer): string[] {
   const declaration = listedDeclarationOf(container)
   const alias = declaration ? declaration.hostname : composeLabelOf(container, 'service')
   const names = container.Names.map((name) => name.slice(1)).concat(alias ?? [])

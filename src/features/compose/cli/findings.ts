@@ -2,6 +2,7 @@
 
 import { hostname } from 'node:os'
 import { CommandError } from '../../../cli/session.ts'
+import { parsePrefix } from '../../../core/ip/prefix.ts'
 import type { StatusResponse } from '../../../wire/proto/starling.ts'
 import { type HostFacts, type Plan, planNetworks } from '../core/plan/networks.ts'
 import type { Cluster, ServicePlacement } from '../core/plan/placement.ts'
@@ -61,6 +62,7 @@ export async function gatherFindings(
     ...docker,
     node: status.node,
     gateways,
+    pools: survey.pools.flatMap((text) => parsePrefix(text) ?? []),
     internalNetworks: survey.internalNetworks,
     foreignNames: [...new Set([...docker.foreignNames, ...survey.foreignNames])],
   })

@@ -4,7 +4,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { standingOfNewCopy } from '../core/copies.ts'
-import { summarizeFile } from '../core/plan/file-summary.ts'
+import { aliasWordsOf, summarizeFile } from '../core/plan/file-summary.ts'
 import { formatOverride } from '../core/plan/override.ts'
 import { composeLabelOf } from '../list-containers.ts'
 import { appendOverride } from './append-override.ts'
@@ -50,7 +50,13 @@ export class Session implements AsyncDisposable {
     const isFree = (name: string) => !this.found.placements.some(({ service }) => service === name)
     const wanted = [...new Set([...added, ...survey.unfinished.filter(isFree)])]
     const file = createsServices(invocation.command)
-      ? { ...summarizeFile(plan), needsIsolation, wanted, digest: digestOfFile(project) }
+      ? {
+          ...summarizeFile(plan),
+          aliases: aliasWordsOf(plan, this.found.active),
+          needsIsolation,
+          wanted,
+          digest: digestOfFile(project),
+        }
       : null
     const standings = added.map((service) => ({
       service,

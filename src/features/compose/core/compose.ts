@@ -1,11 +1,6 @@
 /** Publishes this host's Compose services and members, and answers questions about those of the cluster. */
 
-import {
-  declarationOf,
-  fixedMacOf,
-  outrankedNetworksOf,
-  spanningNetworksOf,
-} from '../../../core/addresses/declared-networks.ts'
+import { declarationOf, fixedMacOf } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import type {
@@ -22,21 +17,9 @@ import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
-import {
-  type ContainerKind,
-  composeListName,
-  type DeclaredNetworksView,
-  type MemberNameQuery,
-  mayBeServiceBackend,
-} from '../../offers.ts'
-import { Directory, type Member, type Placement } from './directory.ts'
-import {
-  formatMemberLines,
-  isServiceLine,
-  labelReaders,
-  namesOnAllNetworks,
-  serviceWord,
-} from './list.ts'
+import { type ContainerKind, composeListName, type DeclaredNetworksView } from '../../offers.ts'
+import { Directory, type Placement } from './directory.ts'
+import { formatMemberLines, isServiceLine, labelReaders, serviceWord } from './list.ts'
 import {
   type AssignedProject,
   type ComposeContainer,
@@ -45,6 +28,7 @@ import {
   isRunning,
   type Reservation,
 } from './local-services.ts'
+import { namesInDocker } from './names-in-docker.ts'
 import {
   type ClusterSources,
   findDetached,
@@ -53,8 +37,6 @@ import {
   findSeparateData,
   findUnprotected,
 } from './problems.ts'
-import { resolveForMember } from './resolve.ts'
-import { namesInDocker } from './search-domains.ts'
 import { SupersededCopies } from './superseded-copies.ts'
 
 interface LocalState {
@@ -129,7 +111,7 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
 
   expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind {
     const { containers, expectedWithoutDocker } = this.#local
-    return containers ? expectationFor(this.startableMembers(lease)) : expectedWithoutDocker
+    return containers ? expectationFor(this.#startableMembers(lease)) : expectedWithoutDocker
   }
 
   isSuperseded(address: Address): boolean {
@@ -145,19 +127,23 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     return this.#base.lists.isInSync && this.#local.containers !== undefined
   }
 
-  resolve(query: MemberNameQuery): ReturnType<DeclaredNetworksView['resolve']> {
-    const project = this.#local.projects.find(({ name }) => name === query.client.workload?.project)
-    const { services } = this.#base.featureViews
-    return resolveForMember(query, {
-      directory: this.#directory,
-      isSuperseded: (address) => this.isSuperseded(address),
-      services,
-      siblings: project?.members ?? [],
-    })
+  get ownList(): PagedList {
+    return this.#list.current
+  }
+
+  get nodesWithSupersededCopies(): readonly NodeId[] {
+    return this.#superseded.nodes
+  }
+
+  get projectNames(): DeclaredNetworksView['projectNames'] {
+    return this.#local.projects.map(({ name, members, file }) => [
+      name,
+      members.map((each) => each.toLowerCase()).concat(file?.aliases ?? []),
+    ])
   }
 
   /** Returns the members to which a lease without a description may belong. */
-  startableMembers({ mac }: Pick<Lease, 'mac'>): ComposeContainer[] {
+  #startableMembers({ mac }: Pick<Lease, 'mac'>): ComposeContainer[] {
     const members = (this.#local.containers ?? []).filter(
       ({ declaration }) => declaration && (fixedMacOf(declaration) ?? mac) === mac,
     )
@@ -171,21 +157,14 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     project: string,
     services: readonly string[],
   ): (Placement & { nodeName: string; agentDown: boolean })[] {
-    const { featureViews, cluster, liveness } = this.#base
+    const { cluster, liveness } = this.#base
     const keyOf = ({ node, service }: Placement) => `${node} ${service}`
     const all = new Map(this.#directory.placementsIn(project).map((each) => [keyOf(each), each]))
-    for (const service of services)
-      for (const address of this.#directory.nonMembersNamed({ project, name: service })) {
-        const node = featureViews.names?.ownerOf(address)
-        const found = node && {
-          node,
-          service,
-          state: 'unknown',
-          hasData: false,
-          rank: 0,
-          isJoint: false,
-        }
-        if (found && (all.get(keyOf(found))?.state ?? 'plain') === 'plain')
+    for (const { node, names } of services.length > 0 ? this.#directory.nonMembersIn(project) : [])
+      for (const service of services) {
+        const found = { node, service, state: 'unknown', hasData: false, rank: 0, isJoint: false }
+        const isNamed = names.includes(`${service.toLowerCase()}.${project}`)
+        if (isNamed && (all.get(keyOf(found))?.state ?? 'plain') === 'plain')
           all.set(keyOf(found), found)
       }
     return Array.from(all.values(), (placement) => ({
@@ -225,37 +204,6 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     return this.#base.featureViews.isolate
       ? undefined
       : 'isolate is off on this host: run starling set --unset isolate'
-  }
-
-  /** True if Docker's local aliases give the project's members the same answers as the agent. */
-  hasOnlyLocalNames(project: string): boolean {
-    const members = this.#localMembers().filter((each) => each.project === project)
-    if (
-      !this.isComplete ||
-      members.length === 0 ||
-      members.some((each) => mayBeServiceBackend(each))
-    )
-      return false
-    const declarations = members.flatMap((member) => declarationOf(member) ?? [])
-    // The agent does not list the names on such a network.
-    if (declarations.some((each) => outrankedNetworksOf(each).length > 0)) return false
-    const declared = declarations.flatMap(spanningNetworksOf)
-    const networks = [...new Set(declared.map(({ name }) => name))]
-    const names = new Set([
-      ...declared.flatMap(({ aliases }) => aliases),
-      ...members.flatMap(namesOnAllNetworks),
-    ])
-    const hasLocalAliases = ({ addresses: [address] }: Member): boolean => {
-      const workload = address && this.#base.ipam.view().at(address)?.workload
-      return workload?.project === project && declarationOf(workload)?.hasLocalAliases === true
-    }
-    return [...names].every((name) => {
-      const holders = networks.flatMap((network) => this.#directory.membersNamed({ network, name }))
-      const isAmongNonMembers = this.#directory.nonMembersNamed({ project, name }).length > 0
-      return (
-        !holders.some(hasLocalAliases) || (holders.every(hasLocalAliases) && !isAmongNonMembers)
-      )
-    })
   }
 
   handle(event: FeatureEvent): void {

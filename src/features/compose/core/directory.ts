@@ -1,28 +1,29 @@
 /** Finds members and services in the lists of all nodes. */
 
+import { nameWord } from '../../../core/addresses/declared-networks.ts'
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
-import { splitPageIntoLines } from '../../../core/lists/pages.ts'
+import {
+  allLinesOfList,
+  keyOfLine,
+  type PagedList,
+  splitPageIntoLines,
+} from '../../../core/lists/pages.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import type { ContainerNamesAndAddresses } from '../../offers.ts'
 import type { Copy } from './copies.ts'
 import {
   dataWord,
   fileWord,
   internalWord,
+  isServiceLine,
   labelledWord,
-  nameWord,
   parseStanding,
   projectWord,
 } from './list.ts'
-
-export interface Member {
-  readonly project: string
-  /** Empty if the member's host is down. */
-  readonly addresses: readonly Address[]
-}
 
 export interface Placement extends Copy {
   readonly node: NodeId
@@ -35,8 +36,6 @@ export interface PublishedFile {
   readonly networks: ReadonlyMap<string, string>
 }
 
-const membersPerLookupMax = 128
-
 export class Directory {
   readonly index = new InvertedIndex(searchKeysIn)
   readonly #base: Base
@@ -45,26 +44,10 @@ export class Directory {
     this.#base = base
   }
 
-  /** `turn` varies the result if very many members share the name. */
-  membersNamed(name: Record<'network' | 'name', string>, turn = 0): Member[] {
-    const members: Member[] = []
-    for (const { node, words } of this.#linesWith(nameWord(name), turn)) {
-      const [texts = '', project = ''] = words
-      // A node may publish names only for its own addresses.
-      const addresses = (this.#isHostGone(node) ? [] : texts.split(',', 2))
-        .flatMap((text) => parseAddressFast(text) ?? [])
-        .filter((address) => this.#base.featureViews.names?.ownerOf(address) === node)
-      if (members.push({ project, addresses }) === membersPerLookupMax) break
-    }
-    return members
-  }
-
   /** Finds the containers of a project that are on starling's network without being members. */
-  nonMembersNamed({ project, name }: Record<'project' | 'name', string>, turn = 0): Address[] {
-    const { names } = this.#base.featureViews
-    const found =
-      names?.resolve({ name: `${name.toLowerCase()}.${project}`, project: '' }, turn) ?? []
-    return found.filter(({ text }) => this.#linesWith(text).next().done)
+  nonMembersIn(project: string): ContainerNamesAndAddresses[] {
+    const all = [...(this.#base.featureViews.names?.all(`.${project}`) ?? [])]
+    return all.filter(({ addresses: [address] }) => address && !this.memberAt(address))
   }
 
   placementsIn(project: string): Placement[] {
@@ -85,13 +68,13 @@ export class Directory {
   memberAt(
     address: Address,
   ): { node: NodeId; project: string; isNamed(name: string): boolean } | undefined {
-    const owner = this.#base.featureViews.names?.ownerOf(address)
-    const line = [...this.#linesWith(address.text)].find(({ node }) => node === owner)
+    const node = this.#base.featureViews.names?.ownerOf(address)
+    const line = node && membersByAddress(this.index.listOf(node)).get(address.text)
     if (!line) return undefined
-    const [, project = '', ...names] = line.words
+    const [, project = '', ...names] = line.split(' ')
     const isNamed = (name: string) =>
       names.some((each) => each.endsWith(nameWord({ network: '', name })))
-    return { node: line.node, project, isNamed }
+    return { node, project, isNamed }
   }
 
   /** Lists the file of each host that has the project, also of those that are down. */
@@ -139,10 +122,9 @@ export class Directory {
     return nodes.filter((node) => !this.#isHostGone(node))
   }
 
-  *#linesWith(word: string, turn = 0): Generator<{ node: NodeId; words: string[] }> {
-    const ids = this.index.pagesContaining(word)
-    for (let at = 0; at < ids.length; at += 1) {
-      const page = this.index.pageById(ids[(at + turn) % ids.length] ?? 0)
+  *#linesWith(word: string): Generator<{ node: NodeId; words: string[] }> {
+    for (const id of this.index.pagesContaining(word)) {
+      const page = this.index.pageById(id)
       if (!page) continue
       for (const line of splitPageIntoLines(page.text))
         if (line.includes(word) && searchKeysIn(line).includes(word))
@@ -155,7 +137,19 @@ export class Directory {
   }
 }
 
-function searchKeysIn(text: string): string[] {
-  const projectWords = text.match(/^[^ :\n]*:(?=[^/\n]*$)/gm) ?? []
-  return text.split(/[ ,\n]/).concat(projectWords)
-}
+/** The keys are each line's `projectWord` and `fileWord`, and the words that begin with `!` or `#`. */
+const searchKeysIn = (text: string): string[] => [
+  ...(text.match(/^[^ :\n]*:(?=[^/\n]*$)/gm) ?? []),
+  ...(text.match(/^[^ :\n]*:\*|(?<= )[!#][^ \n]*/gm) ?? []),
+]
+
+const membersByAddress = memoized((list: PagedList) => {
+  const lines = allLinesOfList(list).filter((line) => !isServiceLine(line))
+  return new Map(
+    lines.flatMap((line) =>
+      keyOfLine(line)
+        .split(',', 2)
+        .map((text) => [text, line]),
+    ),
+  )
+})

@@ -12,20 +12,23 @@
  * - A member's line has its addresses, its project, `!` for each internal network, and its names on each network.
  */
 
-import { declarationOf, spanningNetworksOf } from '../../../core/addresses/declared-networks.ts'
+import {
+  declarationOf,
+  encodeWord,
+  nameWord,
+  spanningNetworksOf,
+} from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import type { Standing } from './copies.ts'
 
-const encode = (text: string): string => encodeURIComponent(text.toWellFormed())
-
 export const serviceWord = ({ project, service }: Record<'project' | 'service', string>): string =>
-  projectWord(project) + encode(service)
+  projectWord(project) + encodeWord(service)
 
 /** Begins the lines of a project's services and of its file. */
-export const projectWord = (project: string): string => `${encode(project)}:`
+export const projectWord = (project: string): string => `${encodeWord(project)}:`
 
 export const fileWord = (project: string): string => `${projectWord(project)}*`
 
@@ -56,10 +59,7 @@ export const labelledWord = (reader: string): string => `#${reader}`
 
 export const digestOf = (text: string): string => (fnv1a(text) >>> 0).toString(36)
 
-export const nameWord = ({ network, name }: Record<'network' | 'name', string>): string =>
-  `${encode(network)}/${encode(name.toLowerCase())}`
-
-export const internalWord = (network: string): string => `!${encode(network)}`
+export const internalWord = (network: string): string => `!${encodeWord(network)}`
 
 export const isServiceLine = (line: string): boolean => !line.includes('/')
 
@@ -75,8 +75,8 @@ export const formatMemberLines = memoized((leases: ContainerLeases): string[] =>
     ],
   )
   const addresses = leases.map(({ address }) => address.text).join()
-  return [[addresses, encode(workload.project ?? ''), ...new Set(words)].join(' ')]
+  return [[addresses, encodeWord(workload.project ?? ''), ...new Set(words)].join(' ')]
 })
 
-export const namesOnAllNetworks = (workload: Workload): string[] =>
+const namesOnAllNetworks = (workload: Workload): string[] =>
   [workload.name, workload.shortId, declarationOf(workload)?.hostname].flatMap((name) => name ?? [])

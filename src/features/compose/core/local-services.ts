@@ -56,6 +56,8 @@ export interface AssignedProject {
   readonly file?: {
     /** A digest of what the services run. */
     readonly digest?: string
+    /** The `nameWord` of each other name of its services. */
+    readonly aliases?: readonly string[]
     readonly services: readonly FileService[]
     readonly internalNetworks: readonly string[]
   }

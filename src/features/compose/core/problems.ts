@@ -13,7 +13,7 @@ import {
   isRunning,
   type LocalServices,
 } from './local-services.ts'
-import { isMisled, namesInDocker, precedesSearchDomains } from './search-domains.ts'
+import { isMisled, namesInDocker } from './names-in-docker.ts'
 
 export interface ClusterSources {
   readonly directory: Pick<Directory, 'placementsIn' | 'filesOf'>
@@ -51,15 +51,16 @@ export function findUnprotected(
   return names.length > 0 ? [{ code: 'compose-unprotected', projects: names }] : []
 }
 
+/** `starling compose` refuses such a name, but other tools cannot be kept from it. */
 export function findHiddenNames(workloads: readonly Workload[]): Problem[] {
   return workloads.flatMap((holder) =>
-    namesInDocker(holder)
-      .filter(precedesSearchDomains)
+    (declarationOf(holder) ? [] : namesInDocker(holder))
+      .filter((name) => name.includes('.'))
       .flatMap((name): Problem[] => {
         const misled = workloads.filter((each) => {
           const client = declarationOf(each)
           const isForeign = client && each.project !== holder.project
-          return isForeign && isMisled(name, { client, holder: declarationOf(holder) })
+          return isForeign && isMisled(name, { client, holder: undefined })
         })
         const projects = sorted(misled.map(({ project = '' }) => project))
         return projects.length > 0

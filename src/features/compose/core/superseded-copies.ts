@@ -2,6 +2,7 @@
 
 import type { Address } from '../../../core/ip/address.ts'
 import { diffPagedLists, type PagedList } from '../../../core/lists/pages.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import { supersededAmong } from './copies.ts'
 import type { Directory, Placement } from './directory.ts'
 import { dataWord, projectOfServiceLine } from './list.ts'
@@ -25,6 +26,10 @@ export class SupersededCopies {
   /** Among copies of equal rank, one whose host runs is preferred. */
   handleLivenessChange(): void {
     for (const project of this.#byProject.keys()) this.#staleProjects.add(project)
+  }
+
+  get nodes(): NodeId[] {
+    return [...this.#all.values()].flat().map(({ node }) => node)
   }
 
   in(project: string): readonly Placement[] {

@@ -30,6 +30,7 @@ export interface ComposeProjectResponse {
   readonly sharedPrefixes: readonly string[]
   readonly files: readonly PublishedFileInfo[]
   readonly knownServices: readonly string[]
+  readonly pools: readonly string[]
 }
 
 export interface PublishedFileInfo {
@@ -98,6 +99,7 @@ export interface ComposeFileInfo {
   readonly networks: readonly string[]
   readonly wanted: readonly string[]
   readonly digest: string
+  readonly aliases: readonly string[]
 }
 
 export interface FileServiceInfo {

@@ -6,12 +6,16 @@ import type { CliFeatures } from '../../../cli/feature.ts'
 import type { Service } from '../../../cli/service.ts'
 import { CommandError } from '../../../cli/session.ts'
 import { loadConfig } from '../../../config/config.ts'
+import type { Config } from '../../../config/derived.ts'
 import { settingsSchemaOf } from '../../../config/schema.ts'
 import {
   agentContainerName,
+  definitionLabel,
   launcherOf,
   logCommand,
   previousContainerName,
+  previousResolverName,
+  resolverContainerName,
   setupContainerName,
   starlingInContainer,
 } from '../layout.ts'
@@ -26,14 +30,19 @@ import {
   agentVariables,
   defineAgentContainer,
   defineKernelSetupContainer,
+  defineResolverContainer,
   readSite,
 } from './definitions.ts'
 import { connectToHostsDockerd } from './dockerd.ts'
 import { findMissingPlugin, findPluginRemovals } from './relay-plugin.ts'
+import { findMissingResolver } from './resolver-container.ts'
 import { restartAgentProcess } from './supervisor.ts'
 import { upgradeContainer } from './upgrade.ts'
 
 const agentContainerNames = [agentContainerName, previousContainerName]
+const resolverNames = [resolverContainerName, previousResolverName]
+
+const hasDns = (config: Config): boolean => 'dns' in config && config.dns === true
 
 /** This process runs either in the setup container, or by `docker exec` in the agent's container. */
 export async function createContainerService(features: CliFeatures): Promise<Service> {
@@ -45,6 +54,24 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
   const environment = agentVariables(dockerd.socket)
   const define = async () =>
     defineAgentContainer(await readSite(dockerd, own, dockerd.socket), own.Image)
+  const findResolver = async (config: Config) =>
+    hasDns(config)
+      ? findMissingResolver(
+          dockerd,
+          defineResolverContainer(await readSite(dockerd, own, dockerd.socket), own.Image),
+        )
+      : []
+  const findRemovals = async (names: readonly string[]) => {
+    const removals: Change[] = []
+    for (const name of names)
+      if ((await dockerd.inspect(name))?.Config.Labels?.[definitionLabel])
+        removals.push({
+          subject: 'service',
+          action: ['remove', `the container ${name}`],
+          run: () => stopAndRemove(dockerd, name),
+        })
+    return removals
+  }
   return {
     environment,
     environmentFile: undefined,
@@ -65,25 +92,28 @@ export async function createContainerService(features: CliFeatures): Promise<Ser
       return { exitCode, stderr }
     },
     restartAction: ['restart', 'the agent'],
-    async upgrade({ config: { socket } }, steps) {
+    async upgrade({ config }, steps) {
       if (isInAgentsContainer) return
+      const { socket } = config
+      // A new agent counts as working only if a resolver answers. One that runs is replaced once the agent works.
+      const hasAgent = await dockerd.inspect(agentContainerName)
+      if (hasAgent && !(await dockerd.inspect(resolverContainerName)))
+        for (const { subject, action, run } of await findResolver(config))
+          await steps.perform(subject, action, run)
       await upgradeContainer(
         { dockerd, definition: await define(), imageId: own.Image, socket, features },
         steps,
       )
     },
-    findMissing: (config) => findMissingPlugin(dockerd, config),
-    async findMade() {
-      const containers: Change[] = []
-      for (const name of agentContainerNames)
-        if (await dockerd.inspect(name))
-          containers.push({
-            subject: 'service',
-            action: ['remove', `the container ${name}`],
-            run: () => stopAndRemove(dockerd, name),
-          })
-      return [...containers, ...(await findPluginRemovals(dockerd))]
-    },
+    findMissing: async (config) => [
+      ...(await findMissingPlugin(dockerd, config)),
+      ...(await findResolver(config)),
+    ],
+    findMade: async () => [
+      ...(await findRemovals([...agentContainerNames, ...resolverNames])),
+      ...(await findPluginRemovals(dockerd)),
+    ],
+    selectUnwanted: async (_, config) => (hasDns(config) ? [] : findRemovals(resolverNames)),
     async start({ config, isRunning }, steps) {
       if (isRunning) return
       await steps.perform('service', ['start', `the container ${agentContainerName}`], async () => {

@@ -4,13 +4,16 @@ import { createHash } from 'node:crypto'
 import { hostname } from 'node:os'
 import { defaultSettingsPath } from '../../../cli/service.ts'
 import { configFileEnvVarName, environmentVariableOf } from '../../../config/names.ts'
+import { clusterNameserverByFamily } from '../../../core/addresses/dns-names.ts'
 import { hostRootEnvVarName } from '../../../ports/host-path.ts'
+import { managedDirectoryVariable } from '../../offers.ts'
 import {
   agentDriverSocket,
   defaultDockerSocket,
   definitionLabel,
   mountPointByVolume,
   nativeProgramPath,
+  resolverDirectory,
   supervisorStateFile,
 } from '../layout.ts'
 import type { Container, Dockerd } from './dockerd.ts'
@@ -50,14 +53,15 @@ export const agentVariables = (dockerSocket: string): Variables => ({
   }),
 })
 
-/** The label holds a digest of the definition and the image's id, so a container is outdated if its label differs. */
 export function defineAgentContainer(site: Site, imageId: string) {
-  const { logDriver } = site
   const shared = defineWithAgentsPrivileges(site, {
-    variables: agentVariables(site.dockerSocket),
+    variables: {
+      ...agentVariables(site.dockerSocket),
+      [managedDirectoryVariable]: resolverDirectory,
+    },
     binds: writableBinds(),
   })
-  const definition = {
+  return withDigest(imageId, {
     ...shared,
     // Docker has given the setup container the host's name. Sharing the host's UTS namespace would follow a change of
     // name, but Docker refuses to recreate such a container from its own description.
@@ -68,19 +72,48 @@ export function defineAgentContainer(site: Site, imageId: string) {
       ...shared.HostConfig,
       // `always` would also restart an agent after `starling leave`.
       RestartPolicy: { Name: 'on-failure' },
-      // Docker's default log grows without limit.
-      ...(logDriver === 'json-file' && {
-        LogConfig: { Type: logDriver, Config: { 'max-size': '10m', 'max-file': '3' } },
-      }),
+      ...logSettingsOf(site),
     },
+  })
+}
+
+/** NET_RAW binds an address that the host does not have. The holder then drops it, and the resolver all the others. */
+export function defineResolverContainer(site: Site, imageId: string) {
+  const addresses = Object.values(clusterNameserverByFamily).map(({ text }) => text)
+  const node = ['node', '--max-semi-space-size=1', '--v8-pool-size=1']
+  return withDigest(imageId, {
+    Image: site.image,
+    Entrypoint: ['starling-holder', ...addresses, '--'],
+    Cmd: [...node, '/opt/starling/dist/resolver.cjs', resolverDirectory, ...addresses],
+    Env: ['MALLOC_ARENA_MAX=1', 'MALLOC_TOP_PAD_=65536'],
+    Healthcheck: { Test: ['NONE'] },
+    HostConfig: {
+      ...confinement,
+      CapAdd: ['NET_RAW', 'SETUID', 'SETGID', 'KILL'],
+      Binds: [`${resolverDirectory}:${resolverDirectory}:ro`],
+      // In place of the image's volume.
+      Tmpfs: { '/var/lib/starling': 'ro' },
+      RestartPolicy: { Name: 'unless-stopped' },
+      ...logSettingsOf(site),
+    },
+  })
+}
+
+/** Docker's default log grows without limit. */
+const logSettingsOf = ({ logDriver }: Site) =>
+  logDriver === 'json-file' && {
+    LogConfig: { Type: logDriver, Config: { 'max-size': '10m', 'max-file': '3' } },
   }
+
+/** The label holds a digest of the definition and the image's id, so a container is outdated if its label differs. */
+function withDigest<T extends { readonly Image: string }>(imageId: string, definition: T) {
   const digest = createHash('sha256')
     .update(JSON.stringify({ ...definition, Image: imageId }))
     .digest('hex')
   return { ...definition, Labels: { [definitionLabel]: digest } }
 }
 
-export type AgentDefinition = ReturnType<typeof defineAgentContainer>
+export type LabelledDefinition = ReturnType<typeof withDigest>
 
 export interface SetupTask {
   /** The program and its arguments. */
@@ -134,6 +167,17 @@ const writableBinds = (volumes: readonly string[] = [...mountPointByVolume.keys(
 
 const hostRoot = '/host'
 
+const confinement = {
+  NetworkMode: 'host',
+  // These two override what daemon.json may set for all containers.
+  UsernsMode: 'host',
+  Init: false,
+  ReadonlyRootfs: true,
+  CapDrop: ['ALL'],
+  // SELinux would deny access to the host's files, and they must not be relabelled.
+  SecurityOpt: ['no-new-privileges:true', 'label=disable'],
+}
+
 /** "What it makes" in docs/reference/container.md gives the reason for each privilege. */
 function defineWithAgentsPrivileges(
   { image, dockerSocket, remapsUsers }: Site,
@@ -148,15 +192,8 @@ function defineWithAgentsPrivileges(
     Image: image,
     Env: Object.entries(all).map(([name, value]) => `${name}=${value}`),
     HostConfig: {
-      NetworkMode: 'host',
-      // These two override what daemon.json may set for all containers.
-      UsernsMode: 'host',
-      Init: false,
-      ReadonlyRootfs: true,
-      CapDrop: ['ALL'],
+      ...confinement,
       CapAdd: ['NET_ADMIN', 'NET_RAW', ...(remapsUsers ? ['DAC_OVERRIDE'] : [])],
-      // SELinux would deny access to the host's files, and they must not be relabelled.
-      SecurityOpt: ['no-new-privileges:true', 'label=disable'],
       DeviceCgroupRules: ['c 10:200 rw'],
       Binds: [
         ...binds,

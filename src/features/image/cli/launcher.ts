@@ -20,6 +20,8 @@ import {
   launcherOf,
   mountPointByVolume,
   previousContainerName,
+  previousResolverName,
+  resolverContainerName,
   setupContainerName,
 } from '../layout.ts'
 import { defineSetupContainer, readSite, type SetupTask, type Site } from './definitions.ts'
@@ -103,7 +105,13 @@ async function assertMayInstall(dockerd: Dockerd, args: readonly string[]): Prom
   if (await dockerd.isRootless())
     throw new CommandError('usage', `${rootlessDockerMessage.cause}: ${rootlessDockerMessage.fix}`)
   // `up` and `down` remove containers with these names, and the operator may have given one to a container of their own.
-  for (const name of [agentContainerName, previousContainerName, setupContainerName]) {
+  for (const name of [
+    agentContainerName,
+    previousContainerName,
+    setupContainerName,
+    resolverContainerName,
+    previousResolverName,
+  ]) {
     const existing = await dockerd.inspect(name)
     if (!existing || existing.Config.Labels?.[definitionLabel]) continue
     const fix =

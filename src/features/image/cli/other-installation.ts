@@ -13,7 +13,9 @@ import {
   launcherOf,
   mountPointByVolume,
   previousContainerName,
+  resolverContainerName,
 } from '../layout.ts'
+import { stopAndRemove } from './agent-container.ts'
 import { type Container, connectToHostsDockerd, type Dockerd } from './dockerd.ts'
 import { findPluginRemovals } from './relay-plugin.ts'
 
@@ -27,6 +29,13 @@ export async function planTakeoverFromImage(): Promise<Takeover | undefined> {
     for (const name of [agentContainerName, previousContainerName])
       await assertIsNoAgent(await dockerd.inspect(name), dockerd)
     const removals = await findPluginRemovals(dockerd)
+    // It has the port that the package's resolver needs.
+    if ((await dockerd.inspect(resolverContainerName))?.Config.Labels?.[definitionLabel])
+      removals.push({
+        subject: 'Docker',
+        action: ['remove', `the container ${resolverContainerName}`],
+        run: () => stopAndRemove(dockerd, resolverContainerName),
+      })
     const volumes: string[] = []
     for (const name of mountPointByVolume.keys())
       if (await dockerd.hasVolume(name)) volumes.push(name)

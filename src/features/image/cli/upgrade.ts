@@ -18,13 +18,13 @@ import {
   stopAndRemove,
   waitForAgent,
 } from './agent-container.ts'
-import type { AgentDefinition } from './definitions.ts'
+import type { LabelledDefinition } from './definitions.ts'
 import type { Dockerd } from './dockerd.ts'
 import { withoutInterruption } from './setup.ts'
 
 export interface Upgrade {
   readonly dockerd: Dockerd
-  readonly definition: AgentDefinition
+  readonly definition: LabelledDefinition
   readonly imageId: string
   /** The agent's socket. */
   readonly socket: string

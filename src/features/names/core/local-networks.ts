@@ -3,9 +3,17 @@
  * listing them afresh would delay lookups on a host with a thousand containers.
  */
 
-import type { InterfacesView } from '../../../core/host/kernel-access-for-features.ts'
+import type {
+  InterfacesView,
+  KernelAccessForFeatures,
+} from '../../../core/host/kernel-access-for-features.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { containsAddress, type Prefix, prefix } from '../../../core/ip/prefix.ts'
+import {
+  containsAddress,
+  type Prefix,
+  prefix,
+  singleAddressPrefix,
+} from '../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { isRuntimeBridgeName } from '../../../core/text/device-names.ts'
@@ -15,13 +23,22 @@ export interface NetworkOfDnsClients {
   readonly from: Prefix
 }
 
-/**
- * True for the host's own addresses, and for addresses on a container runtime's bridge. A container's DNS queries follow
- * its default route, so they may arrive on any of these bridges.
- */
-export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
-  host.hasAddress(client) ||
-  networksContainingClients(host, [client]).some(({ bridge }) => isRuntimeBridgeName(bridge))
+/** A container's queries follow its default route, so they may arrive on the bridge of any runtime. */
+export function findLocalAskers({
+  interfaces,
+  subnets,
+}: KernelAccessForFeatures): Record<'host' | 'containers', string[]> {
+  const addresses = interfaces.routableAddresses()
+  const ofRuntimes = addresses.filter(({ ifindex }) => {
+    const link = interfaces.link(ifindex)
+    return link?.up && isRuntimeBridgeName(link.name)
+  })
+  const own = addresses.map(({ address }) => singleAddressPrefix(address).text)
+  return {
+    host: ['127.0.0.0/8', '::1/128', ...own],
+    containers: [...subnets, ...ofRuntimes.map(networkOf)].map(({ text }) => text),
+  }
+}
 
 /**
  * Returns this host's directly connected networks that contain at least one of the DNS client addresses in `clients`.

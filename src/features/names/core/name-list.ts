@@ -4,7 +4,7 @@
  * the memory.
  */
 
-import { isDnsName, maxDnsNameLength } from '../../../core/addresses/dns-names.ts'
+import { isDnsName } from '../../../core/addresses/dns-names.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
@@ -12,22 +12,9 @@ import { memoized } from '../../../core/step/memoized.ts'
 
 export const dnsNameListName = 'names'
 
-export interface ContainerWithDnsNames {
-  readonly addresses: readonly Address[]
-  readonly names: readonly string[]
-}
-
-/**
- * Limits on the addresses and names read from one line, and on the domain suffixes indexed per name. They keep a
- * malicious node from publishing a list that is expensive to process.
- */
+/** Keeps a malicious node from publishing a list that is expensive to process. */
 const maxEntriesPerLine = 16
-const maxSuffixesPerName = 4
 
-/**
- * Formats one container's lines in this node's published list of DNS names. Each line has comma-separated addresses,
- * followed by their names.
- */
 export const formatDnsNameLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
@@ -35,30 +22,13 @@ export const formatDnsNameLines = memoized((leases: readonly Lease[]): string[] 
   )
 })
 
-/**
- * Returns the search keys for a chunk of DNS names: each name and its suffixes, such as `.shop` for `db.shop`. The
- * names are not validated.
- */
-export function extractNamesAndSuffixes(page: string): string[] {
-  const words: string[] = []
-  for (const line of page.split('\n')) {
-    for (const name of line.split(' ', maxEntriesPerLine + 1).slice(1)) {
-      if (name.length <= maxDnsNameLength) words.push(name, ...suffixesOf(name))
-    }
+/** Ignores unrecognized words, which later versions may add. */
+export function parseDnsNameLine(line: string): { addresses: Address[]; names: string[] } {
+  const [first = '', ...words] = line.split(' ', maxEntriesPerLine + 1)
+  return {
+    addresses: first.split(',', maxEntriesPerLine).flatMap((text) => parseAddressFast(text) ?? []),
+    names: words.filter(isDnsName),
   }
-  return words
-}
-
-/** Returns the index key that finds all subdomains of `parent`, such as `.shop` for `shop`. */
-export const searchKeyForSubdomains = (parent: string): string =>
-  suffixesOf(`.${parent}`).at(-1) ?? ''
-
-/** Returns a name's suffixes, shortest first, each with its leading dot. */
-function suffixesOf(name: string): string[] {
-  const suffixes: string[] = []
-  for (let at = name.length - 1; at >= 0 && suffixes.length < maxSuffixesPerName; at -= 1)
-    if (name[at] === '.') suffixes.push(name.slice(at))
-  return suffixes
 }
 
 /**
@@ -78,44 +48,3 @@ export function linesContainingWord(list: string, word: string): string[] {
 }
 
 const isSeparator = (character = ' '): boolean => ' ,\n'.includes(character)
-
-/**
- * Parses one line of a node's published name list: a container's addresses, followed by its DNS names. Ignores
- * unrecognized words, which later versions may add.
- */
-export const parseDnsNameLine = (line: string): ContainerWithDnsNames => ({
-  addresses: addressesInLine(line),
-  names: line
-    .split(' ', maxEntriesPerLine + 1)
-    .slice(1)
-    .filter(isDnsName),
-})
-
-// The next two functions run on every DNS lookup. They avoid `split`, which would take most of the lookup's time.
-
-export function addressesInLine(line: string): Address[] {
-  const end = indexOfOrEnd(line, ' ', 0)
-  const addresses: Address[] = []
-  for (let at = 0, count = 0; at < end && count < maxEntriesPerLine; count += 1) {
-    const until = Math.min(end, indexOfOrEnd(line, ',', at))
-    const address = parseAddressFast(line.slice(at, until))
-    if (address) addresses.push(address)
-    at = until + 1
-  }
-  return addresses
-}
-
-export function lineContainsDnsName(line: string, name: string): boolean {
-  let at = indexOfOrEnd(line, ' ', 0) + 1
-  for (let count = 0; at < line.length && count < maxEntriesPerLine; count += 1) {
-    const until = indexOfOrEnd(line, ' ', at)
-    if (until - at === name.length && line.indexOf(name, at) === at) return true
-    at = until + 1
-  }
-  return false
-}
-
-function indexOfOrEnd(line: string, separator: string, from: number): number {
-  const at = line.indexOf(separator, from)
-  return at < 0 ? line.length : at
-}

@@ -1,215 +1,206 @@
-/** Publishes the DNS names of this host's containers, and looks up container names across the cluster. */
+/** Publishes the DNS names of this host's containers, and decides which names of the cluster are true. */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
-import { containsAddress } from '../../../core/ip/prefix.ts'
-import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
-import { allLinesOfList } from '../../../core/lists/pages.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import { allLinesOfList, emptyPagedList, type PagedList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
-import type { ContainerNamesAndAddresses, ContainerNamesView, NameQuery } from '../../offers.ts'
-import { DnsRedirector } from './dns-redirector.ts'
-import { isLocalClient } from './local-networks.ts'
 import {
-  addressesInLine,
+  type ContainerNamesAndAddresses,
+  type ContainerNamesView,
+  composeListName,
+} from '../../offers.ts'
+import { DnsRedirector } from './dns-redirector.ts'
+import { marks, noAddress } from './files.ts'
+import { findLocalAskers } from './local-networks.ts'
+import {
   dnsNameListName,
-  extractNamesAndSuffixes,
   formatDnsNameLines,
-  lineContainsDnsName,
   linesContainingWord,
   parseDnsNameLine,
-  searchKeyForSubdomains,
 } from './name-list.ts'
 
-/** The maximum number of containers that one DNS lookup examines. */
-const maxContainersPerLookup = 128
-/**
- * For round-robin DNS, successive lookups start at different places in the list of containers. Stepping by the golden
- * ratio spreads them evenly over a list of any length.
- */
-const goldenRatio = (1 + Math.sqrt(5)) / 2
+declare module '../../../core/vocabulary/effect.ts' {
+  interface FeatureEffects {
+    /** The files of the resolver may be outdated: this node's, or with `everyone` that of any node. */
+    names: { readonly type: 'names-changed'; readonly node: NodeId | 'everyone' }
+  }
+}
+
+declare module '../../../core/vocabulary/view.ts' {
+  interface AgentView {
+    readonly nameSources?: NameSources
+  }
+}
+
+export type NameSources = Omit<Names, keyof FeatureStateMachine>
 
 export const createStateMachine = (context: AgentContext, base: Base): FeatureStateMachine =>
   new Names(context, base)
 
 class Names implements FeatureStateMachine, ContainerNamesView {
-  readonly view = { names: this }
+  readonly view: FeatureStateMachine['view'] = { names: this, nameSources: this }
+  readonly redirect: DnsRedirector
   readonly #context: AgentContext
   readonly #base: Base
-  readonly #redirect: DnsRedirector
   readonly #list: PublishedContainerList
-  readonly #index = new InvertedIndex(extractNamesAndSuffixes)
-  /** Caches the node that holds each subnet, by the subnet's index in the pool. */
-  readonly #subnetHolders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
-  #revision = 0
+  readonly #names = new Map<NodeId, PagedList>()
+  readonly #members = new Map<NodeId, PagedList>()
+  revision = 0
   #publishedContainers: readonly ContainerLeases[] | undefined
 
   constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
-    this.#redirect = new DnsRedirector(context, base.kernel)
+    this.redirect = new DnsRedirector(context, base.kernel)
     this.#list = base.lists.openOwnList(dnsNameListName)
-    base.lists.subscribe(dnsNameListName, ({ node, after }) => {
-      this.#index.update(node, after)
-      this.#revision += 1
-    })
+    const follow = (name: string, lists: Map<NodeId, PagedList>) =>
+      base.lists.subscribe(name, ({ node, after }) => {
+        if (after.size > 0) lists.set(node, after)
+        else lists.delete(node)
+        this.#announceChange(node)
+      })
+    follow(dnsNameListName, this.#names)
+    follow(composeListName, this.#members)
   }
 
+  /** False from the agent's start until it has received the other hosts' names. */
   get isInSync(): boolean {
     return this.#base.lists.isInSync
   }
 
-  get revision(): number {
-    return this.#revision
+  get nodes(): NodeId[] {
+    return [...new Set([this.#context.config.self, ...this.#base.cluster.records.members])]
   }
 
-  get lacksRedirect(): boolean {
-    return this.#redirect.isMissing
+  get containers(): readonly ContainerLeases[] {
+    return this.#base.ipam.containers
+  }
+
+  /** Undefined until the kernel has been read. */
+  get localAskers(): ReturnType<typeof findLocalAskers> | undefined {
+    const isKnown = this.#context.isMet('kernel') && this.subnets.length > 0
+    return isKnown ? findLocalAskers(this.#base.kernel) : undefined
+  }
+
+  get subnets(): readonly Prefix[] {
+    return this.#base.kernel.subnets
   }
 
   handle(event: FeatureEvent): void {
-    this.#redirect.handle(event)
+    this.redirect.handle(event)
   }
 
-  handleRecordChange(): void {
-    this.handleTopologyChange()
+  handleRecordChange({ node }: RecordChange): void {
+    this.#announceChange(node)
   }
 
   handleTopologyChange(): void {
-    this.#revision += 1
-    for (const holders of Object.values(this.#subnetHolders)) holders.clear()
+    this.#announceChange('everyone')
+  }
+
+  handleKernelChange(): void {
+    this.#context.emitToFeatures({ type: 'names-changed', node: this.#context.config.self })
   }
 
   flush(): void {
     const { ipam } = this.#base
     if (ipam.containers !== this.#publishedContainers) this.#publishOwnNames()
     this.#publishedContainers = ipam.containers
+    this.handleKernelChange()
     const containers = this.#list.omittedCount
     this.#context.reportProblems('names', containers > 0 && { code: 'names-left-out', containers })
   }
 
-  isLocalClient(address: Address): boolean {
-    return isLocalClient(this.#base.kernel.interfaces, address)
-  }
-
-  resolve(query: NameQuery, turn: number): Address[] {
-    for (const name of candidateNames(query)) {
-      const ofService = query.services?.answerFor(name, turn)?.addresses ?? []
-      const found = ofService.length > 0 ? [...ofService] : this.#findAddresses(name, turn)
-      const { declaredNetworks } = this.#base.featureViews
-      if (found) return found.filter((address) => !declaredNetworks?.isSuperseded(address))
-    }
-    return []
-  }
-
-  hasSubdomains(query: NameQuery): boolean {
-    for (const name of candidateNames(query)) {
-      for (const place of this.#index.pagesContaining(searchKeyForSubdomains(name))) {
-        const page = this.#index.pageById(place)
-        if (!page || this.#isHostGone(page.node)) continue
-        for (const line of linesContainingWord(page.text, `.${name}`))
-          if (this.#filterRoutedTo(page.node, addressesInLine(line)).length > 0) return true
-      }
-    }
-    return false
-  }
-
-  nameOf(address: Address): string | undefined {
-    const node = this.ownerOf(address)
-    if (node === undefined || this.#isHostGone(node)) return undefined
-    const { pages } = this.#index.listOf(node)
-    for (const line of pages.flatMap((page) => linesContainingWord(page, address.text))) {
-      const { addresses, names } = parseDnsNameLine(line)
-      if (addresses.some(({ text }) => text === address.text)) return names[0]
-    }
-    return undefined
-  }
-
   ownerOf(address: Address): NodeId | undefined {
-    const pool = this.#context.config.pools.find(({ prefix }) => containsAddress(prefix, address))
-    return (
-      pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isHostGone)
-    )
+    const { cluster } = this.#base
+    const subnet = cluster.subnetOf(address)
+    return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, this.#isHostGone)
   }
 
-  *all(): Generator<ContainerNamesAndAddresses> {
-    for (const node of [...this.#index.nodes]) {
+  *all(word?: string): Generator<ContainerNamesAndAddresses> {
+    for (const [node, list] of [...this.#names]) {
       if (this.#isHostGone(node)) continue
-      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseDnsNameLine)) {
-        const addresses = this.#filterRoutedTo(node, container.addresses)
+      const lines = word
+        ? fastFlatMap(list.pages, (page) => (page ? linesContainingWord(page, word) : []))
+        : allLinesOfList(list)
+      for (const container of lines.map(parseDnsNameLine)) {
+        const addresses = container.addresses.filter((each) => this.ownerOf(each) === node)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
     }
   }
 
+  /** Returns a text that changes whenever the node's file does, or undefined if only the file itself can tell. */
+  fingerprintOf(node: NodeId): string | undefined {
+    const { cluster, featureViews } = this.#base
+    const hasSuperseded = featureViews.declaredNetworks?.nodesWithSupersededCopies.includes(node)
+    if (hasSuperseded || !cluster.keptAddressOwners.isEmpty) return undefined
+    const roots = [this.#names.get(node)?.root, this.#membersOf(node).root]
+    return [this.#isHostGone(node), ...roots, ...this.#subnetsOf(node)].join()
+  }
+
   /**
-   * Returns a name's addresses, or undefined if no node publishes the name.
-   *
-   * If the name exists but its container's host is down, returns an empty list. Returning undefined would make the
-   * caller try a less qualified name, which could match an unrelated container.
+   * Returns the node's file. A node may publish only the addresses that are routed to it. The names of a host that is
+   * down stay without addresses, because a less qualified name could lead to an unrelated container.
    */
-  #findAddresses(name: string, turn: number): Address[] | undefined {
-    const places = this.#index.pagesContaining(name)
-    const found: Address[] = []
-    let isKnown = false
-    let containers = 0
-    const first = Math.floor(((turn * goldenRatio) % 1) * places.length)
-    for (let at = 0; at < places.length; at += 1) {
-      const page = this.#index.pageById(places[(at + first) % places.length] ?? 0)
-      if (!page || (isKnown && this.#isHostGone(page.node))) continue
-      for (const line of linesContainingWord(page.text, name)) {
-        const isNamed = lineContainsDnsName(line, name)
-        isKnown ||= isNamed
-        if (this.#isHostGone(page.node)) break
-        if (isNamed) found.push(...this.#filterRoutedTo(page.node, addressesInLine(line)))
-        containers += 1
-        if (containers === maxContainersPerLookup) return found
-      }
+  fileOf(node: NodeId): string {
+    const wordsByAddresses = new Map<string, string[]>()
+    for (const line of allLinesOfList(this.#names.get(node) ?? emptyPagedList))
+      wordsByAddresses.set(line.split(' ', 1).join(), parseDnsNameLine(line).names)
+    for (const line of allLinesOfList(this.#membersOf(node))) {
+      const [first = '', project = '', ...rest] = line.split(' ')
+      const words = rest.filter((word) => /^[!-+--~]*\/[!-+--~]+$/.test(word))
+      const before = wordsByAddresses.get(first) ?? []
+      if (words.length > 0)
+        wordsByAddresses.set(first, [...before, marks.project + project, ...words])
     }
-    return isKnown ? found : undefined
+    const { declaredNetworks } = this.#base.featureViews
+    const isGone = this.#isHostGone(node)
+    const lines = Array.from(wordsByAddresses, ([first, words]) => {
+      const own = parseDnsNameLine(first).addresses.filter((each) => this.ownerOf(each) === node)
+      const usable = isGone ? [] : own.filter((each) => !declaredNetworks?.isSuperseded(each))
+      const addresses = usable.map(({ text }) => text).join() || noAddress
+      return words.length > 0 ? `${addresses} ${words.join(' ')}\n` : ''
+    })
+    const subnets = this.#subnetsOf(node).map((text) => `${noAddress} ${marks.subnet}${text}\n`)
+    return subnets.concat(lines).join('')
   }
 
-  #holderOf(pool: Pool, { family, value }: Address): NodeId | undefined {
-    const index = subnetIndex(pool, value)
-    const known = this.#subnetHolders[family].get(index)
-    if (known) return known
-    const holder = this.#base.cluster.holder(subnetAt(pool, index))?.origin
-    if (holder) this.#subnetHolders[family].set(index, holder)
-    return holder
+  #membersOf(node: NodeId): PagedList {
+    const isOwn = node === this.#context.config.self
+    const list = isOwn ? this.#base.featureViews.declaredNetworks?.ownList : this.#members.get(node)
+    return list ?? emptyPagedList
   }
 
-  /**
-   * Keeps only the addresses that are routed to `node`, so that a node cannot publish names for another node's
-   * addresses.
-   */
-  #filterRoutedTo(node: NodeId, addresses: readonly Address[]): Address[] {
-    return addresses.filter((address) => this.ownerOf(address) === node)
+  #subnetsOf(node: NodeId): string[] {
+    const { cluster } = this.#base
+    const claims = cluster.records.record(node)?.claims ?? []
+    return claims.flatMap(({ prefix }) =>
+      cluster.holder(prefix)?.origin === node ? prefix.text : [],
+    )
   }
 
-  /** Whether a node's host is gone. A stopped agent does not count, because its containers keep running. */
+  /** A stopped agent does not count, because its containers keep running. */
   readonly #isHostGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.stateOf(node))
 
   #publishOwnNames(): void {
     const { added } = this.#list.set(fastFlatMap(this.#base.ipam.containers, formatDnsNameLines))
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'normal' : 'low')
-    this.#index.update(this.#context.config.self, this.#list.current)
-    this.handleTopologyChange()
+    this.#names.set(this.#context.config.self, this.#list.current)
+    this.revision += 1
   }
-}
 
-/**
- * Returns the full names to try, most specific first. For the name `db` and a client in the project `shop.prod`, these
- * are `db.shop.prod`, `db.prod` and `db`.
- */
-function candidateNames({ name, project }: NameQuery): string[] {
-  if (project === '') return [name]
-  const labels = project.split('.')
-  return [...labels.map((_, skipped) => [name, ...labels.slice(skipped)].join('.')), name]
+  #announceChange(node: NodeId | 'everyone'): void {
+    this.revision += 1
+    this.#context.emitToFeatures({ type: 'names-changed', node })
+  }
 }

@@ -56,6 +56,10 @@ export class ServiceBackends {
     return [...this.#subnets.values()].map(({ subnet }) => subnet)
   }
 
+  get dnsNames(): Iterable<string> {
+    return this.#byDnsName.keys()
+  }
+
   get backendSets(): BackendSet[] {
     const backendSets: BackendSet[] = []
     for (const all of this.#byService.values())

@@ -73,6 +73,10 @@ export class ServiceDirectory {
     return this.#byNode.keys()
   }
 
+  get hasStaleServices(): boolean {
+    return this.#staleServices.size > 0
+  }
+
   get size(): number {
     return this.#services.size
   }

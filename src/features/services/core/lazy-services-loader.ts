@@ -68,8 +68,7 @@ class LazyServicesLoader implements FeatureStateMachine {
           return loaded()?.size ?? 0
         },
         addressesOf: (name) => loaded()?.addressesOf(name) ?? [],
-        answerFor: (name, turn) => loaded()?.answerFor(name, turn),
-        nameOf: (address) => loaded()?.nameOf(address),
+        dnsEntries: () => (this.#isNeeded ? loaded()?.dnsEntries() : []),
         all: () => loaded()?.all() ?? [],
       },
     }

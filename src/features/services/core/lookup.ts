@@ -1,10 +1,9 @@
-/** Looks up services by DNS name or address, for the resolver and the API. */
+/** Looks up services by DNS name, for the resolver and the API. */
 
 import type { Address } from '../../../core/ip/address.ts'
-import type { ServiceDnsAnswer, ServicesView, ServiceView } from '../../offers.ts'
+import type { ServiceDnsEntry, ServicesView, ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { ServiceDirectory } from './directory.ts'
-import { dnsNameOf } from './labels.ts'
 import type { ServiceNameResolver } from './service-name-resolver.ts'
 import type { ServiceViewBuilder } from './service-view-builder.ts'
 
@@ -42,13 +41,9 @@ export class ServiceLookup implements ServicesView {
       .flatMap(({ claims }) => claims.map(({ address }) => address))
   }
 
-  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
-    return this.#deps.names.answerFor(name, turn)
-  }
-
-  nameOf(address: Address): string | undefined {
-    const served = this.#deps.backends.at(address)
-    return (served && dnsNameOf(served.service)) || undefined
+  dnsEntries(): ServiceDnsEntry[] | undefined {
+    if (this.#deps.directory.hasStaleServices) return undefined
+    return Array.from(this.#deps.backends.dnsNames, (name) => this.#deps.names.entryFor(name))
   }
 
   *all(): Generator<ServiceView> {

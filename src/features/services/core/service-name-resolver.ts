@@ -7,7 +7,7 @@ import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
-import type { ServiceDnsAnswer } from '../../offers.ts'
+import type { ServiceDnsEntry } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
@@ -23,24 +23,19 @@ export class ServiceNameResolver {
   }
 
   /**
-   * Resolves a name such as `db.shop` to the first match in this order:
+   * A name such as `db.shop` leads to the first match in this order:
    * 1. a service that has containers;
    * 2. containers with the name;
    * 3. a service without containers;
    * 4. a lookalike service, which is literally named `db.shop` but is not the service `db` of the project `shop`.
    */
-  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
+  entryFor(name: string): ServiceDnsEntry {
     const services = this.#backends.findByDnsName(name)
-    if (services.length === 0) return undefined
     const genuine = services.filter((service) => !mimicsProjectService(service.name))
     const running = genuine.filter((service) => hasContainers(service))
-    if (running.length > 0) return { addresses: addressesOf(running), takesPrecedence: true }
-    const containers = this.#resolveNonMembers(services, name, turn)
-    if (containers.length > 0) return { addresses: containers, takesPrecedence: false }
-    return {
-      addresses: addressesOf(genuine.length > 0 ? genuine : services),
-      takesPrecedence: false,
-    }
+    if (running.length > 0) return { name, addresses: addressesOf(running) }
+    const addresses = addressesOf(genuine.length > 0 ? genuine : services)
+    return { name, addresses, yieldsExcept: backendsOf(services) }
   }
 
   problems(containers: readonly LocalServiceContainer[]): Problem[] {
@@ -51,21 +46,25 @@ export class ServiceNameResolver {
         const services = this.#backends.findByDnsName(name)
         const isTaken =
           services.some((each) => !mimicsProjectService(each.name)) ||
-          (services.length > 0 && this.#resolveNonMembers(services, name).length > 0)
+          (services.length > 0 && this.#hasOtherContainers(services, name))
         return isTaken ? { code: 'service-name-taken', container, name } : []
       },
     )
   }
 
-  #resolveNonMembers(services: readonly Service[], name: string, turn = 0): Address[] {
-    const members = services
-      .flatMap(({ listings }) => listings)
-      .flatMap(([, { containers }]) => containers)
-      .flatMap(({ backends }) => backends.map(({ address }) => address))
-    const named = this.#base.featureViews.names?.resolve({ name, project: '' }, turn) ?? []
-    return named.filter((address) => !includesAddress(members, address))
+  #hasOtherContainers(services: readonly Service[], name: string): boolean {
+    const backends = backendsOf(services)
+    return [...(this.#base.featureViews.names?.all(name) ?? [])].some(({ addresses }) =>
+      addresses.some((address) => !includesAddress(backends, address)),
+    )
   }
 }
+
+const backendsOf = (services: readonly Service[]): Address[] =>
+  services
+    .flatMap(({ listings }) => listings)
+    .flatMap(([, { containers }]) => containers)
+    .flatMap(({ backends }) => backends.map(({ address }) => address))
 
 /**
  * True for a service that has no project but has a dot in its name. For example, a service called `db.shop` could be

@@ -11,7 +11,7 @@ import {
   findSplitVolumes,
   networkWarnings,
 } from '../../../../src/features/compose/core/plan/limits.ts'
-import { formatHosts, formatResolvConf } from '../../../../src/features/compose/core/plan/mounts.ts'
+import { formatHosts } from '../../../../src/features/compose/core/plan/mounts.ts'
 import { planNetworks } from '../../../../src/features/compose/core/plan/networks.ts'
 import {
   formatOverride,
@@ -22,7 +22,8 @@ import {
   placeholderLink,
 } from '../../../../src/features/compose/core/plan/printed-links.ts'
 import { parseProject, type Service } from '../../../../src/features/compose/core/plan/project.ts'
-import { reorderSearchLine } from '../../../../src/features/compose/core/search-domains.ts'
+import { formatResolvConf } from '../../../../src/features/compose/core/plan/resolv-conf.ts'
+import { migrateResolvConf } from '../../../../src/migrations/compose-resolv-conf.ts'
 import { planOf } from './plans.ts'
 
 test("a network stays with Docker only if something needs it there, and starling's own joins no projects", () => {
@@ -130,9 +131,36 @@ test('ndots goes into our resolv.conf, and stays hidden from Docker', () => {
     /dns_opt: !override \["attempts:2"]/,
   )
   const text = formatResolvConf(plan, plan.members[0] ?? assert.fail())
-  assert.match(text, /^search anywhere\S+ \S+ lan last\S+\n.*\noptions ndots:3\n$/)
-  assert.equal(reorderSearchLine(text, 'agent-first'), undefined)
-  assert.equal(reorderSearchLine(text, 'local-first')?.length, text.indexOf(' lan'))
+  assert.match(text, /\nnameserver \S+\nsearch laN\noptions ndots:3\n$/)
+})
+
+test('a member asks Docker only if the host cannot ask its resolver for it', () => {
+  const nameserverOf = (web: Service) => {
+    const plan = planOf({ web }, { fixed: { ipam: { config: [{ subnet: '10.9.0.0/24' }] } } })
+    return /^nameserver (.*)/m.exec(formatResolvConf(plan, plan.members[0] ?? assert.fail()))?.[1]
+  }
+  const dns = ['192.0.2.53']
+  for (const web of [{}, { dns }, { cap_add: ['NET_ADMIN'] }])
+    assert.equal(nameserverOf(web), '169.254.83.53')
+  for (const web of [
+    { dns, cap_add: ['NET_ADMIN'] },
+    { dns, networks: { fixed: null } },
+    { dns: ['127.0.0.1'] },
+    { dns: ['10.48.4.2'] },
+  ])
+    assert.equal(nameserverOf(web), '127.0.0.11')
+})
+
+test('a resolv.conf of 0.5.0 loses the domains that Docker answers, in either order, and only once', () => {
+  const [ours, local, last] = ['anywhere', '0badcafe', 'last'].map(
+    (each) => `${each}.here.starling.internal`,
+  )
+  const migrated = `search ${ours} laN\nnameserver 10.48.0.1\noptions use-vc\n`
+  for (const first of [`${ours} ${local}`, `${local} ${ours}`]) {
+    const text = `search ${first} lan ${last}\nnameserver 127.0.0.11\noptions use-vc\n`
+    assert.equal(migrateResolvConf(text, '10.48.0.1'), migrated)
+  }
+  assert.equal(migrateResolvConf(migrated), undefined)
 })
 
 test("a hosts file follows its container's address, and keeps what the container has added until it stops", () => {

@@ -6,6 +6,7 @@ import {
   planNetworks,
 } from '../../../../src/features/compose/core/plan/networks.ts'
 import type { Network, Service } from '../../../../src/features/compose/core/plan/project.ts'
+import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 
 export function planOf(
   services: Record<string, Service>,
@@ -33,6 +34,7 @@ export function planOf(
     hostGateways: ['172.17.0.1'],
     network: 'starling',
     gateways: ['10.48.0.1'],
+    pools: [parsePrefixOrThrow('10.48.0.0/12')],
     dockerNetworks: new Map(),
     sharedNetworks: [],
     internalNetworks: [],

@@ -226,7 +226,7 @@ test('the commands of Compose across two hosts', (t) =>
         await shop.run(host, 'up -d -- -a b')
         assert.match(
           await shop.exec(host, 'b', 'cat /etc/hosts /etc/resolv.conf; echo "$A"'),
-          /\sx\$y\n.* a\$b .*\n\$HOME$/s,
+          /\sx\$y\n.* a\$B\n.*\n\$HOME$/s,
         )
         assert.match(await host.sh('docker inspect text--a-1'), /starling.networks.*"a\$b\\"/)
         await host.sh(

@@ -1,9 +1,12 @@
 /** Compares the containers of plain Compose on one host with those of starling on two, by lookups, connections and data. */
 
+import { readFileSync } from 'node:fs'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runShellCommand } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
-import { outsideAddress } from './hosts.ts'
+import type { Keys } from './draw-projects.ts'
+import { lanNamesake, outsideAddress } from './hosts.ts'
+import { startProxies } from './lookups.ts'
 
 export interface Sites {
   readonly reference: DockerHost
@@ -33,6 +36,7 @@ export interface Container {
   readonly names: readonly string[]
   readonly ports: readonly string[]
   readonly primaryNetwork: string
+  readonly resolvConf: string
 }
 
 interface Observation {
@@ -44,8 +48,9 @@ interface Observation {
 }
 
 export interface Scope {
+  readonly projects: readonly { name: string; file: { services: Record<string, Keys> } }[]
   /** Chooses the names to look up. */
-  names(ofRunning: readonly string[]): readonly string[]
+  names?(ofRunning: readonly string[]): readonly string[]
   /** The file to leave in each of `dataPaths`. */
   readonly marker?: string
 }
@@ -55,7 +60,7 @@ export const dataPaths = ['/data', '/folder', '/anonymous'] as const
 
 export async function compareWithCompose(
   sites: Sites,
-  scope: Scope = { names: (all) => all },
+  scope: Scope,
 ): Promise<Verdict & { readonly spread: readonly Container[] }> {
   const { reference, cluster } = sites
   const [alone = [], spread = []] = await Promise.all([[reference], cluster].map(inspectAll))
@@ -65,20 +70,32 @@ export async function compareWithCompose(
   const numbered = alone
     .filter(({ service }) => `${numbersOf(alone, service)}` !== `${numbersOf(spread, service)}`)
     .flatMap(({ name, project }) => [name, name.slice(project.length + 1)])
-  const others = ['example.test', 'private.test', 'nas', 'printer', 'nobody', 'db.shop', 'sql']
-  const names = scope
-    .names([...new Set([...alone.flatMap((each) => each.names), ...others])])
-    .filter((name) => !numbered.some((each) => name.startsWith(each)))
+  const others = [
+    'example.test',
+    'private.test',
+    'nas',
+    'printer',
+    'nobody',
+    'db.shop',
+    'sql',
+    'db.lan',
+    'tasks.web',
+  ]
+  const names = (scope.names ?? ((all) => all))([
+    ...new Set([...alone.flatMap((each) => each.names), ...others]),
+  ]).filter((name) => !numbered.some((each) => name.startsWith(each)))
   const [expected = [], actual = []] = await Promise.all(
     [alone, spread].map((all) => observe(all, { names, marker: scope.marker }, sites)),
   )
-  return { ...judge({ expected, actual }, spread), spread }
+  return { ...judge({ expected, actual }, spread, scope), spread }
 }
 
 interface Inspected {
   Id: string
   Name: string
   Created: string
+  ResolvConfPath: string
+  Mounts: { Source: string; Destination: string }[]
   Config: { Hostname: string; Labels: Record<string, string> }
   HostConfig: { NetworkMode: string; PortBindings: Record<string, { HostPort: string }[]> | null }
   NetworkSettings: {
@@ -99,6 +116,8 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
         Id,
         Name,
         Created,
+        ResolvConfPath,
+        Mounts,
         Config: { Hostname, Labels },
         HostConfig,
         NetworkSettings,
@@ -120,6 +139,13 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
           name: Name.slice(1),
           hostname: Hostname,
           primaryNetwork: HostConfig.NetworkMode,
+          resolvConf: readFileSync(
+            host.outerPathOf(
+              Mounts.find(({ Destination }) => Destination === '/etc/resolv.conf')?.Source ??
+                ResolvConfPath,
+            ),
+            'utf8',
+          ),
           createdAt: Date.parse(Created),
           service: `${project}/${service}`,
           addresses: new Map(
@@ -135,15 +161,6 @@ async function inspectAll(hosts: readonly DockerHost[]): Promise<Container[]> {
   }
   return (await Promise.all(hosts.map(inspect))).flat()
 }
-
-/** nginx cannot connect from the loopback address, and so tries and reports every address that it has resolved. */
-const startServers = `
-  echo 'user root; pid /tmp/pid; events {} http { access_log off; resolver 127.0.0.11 ipv6=off valid=1s; server {
-    listen 127.0.0.1:82 reuseport; error_page 502 = @tried;
-    location / { proxy_bind 127.0.0.1; proxy_pass http://$arg_name:9; }
-    location @tried { return 200 "$upstream_addr"; } } }' > /tmp/nginx.conf
-  pidof nginx > /dev/null || nginx -e /dev/null -c /tmp/nginx.conf
-  httpd -p 0.0.0.0:81 -h /www 2> /dev/null || true`
 
 interface Probes {
   readonly names: readonly string[]
@@ -197,7 +214,8 @@ async function observeFrom(
     `[ ! -d ${path} ] || { touch ${path}/${marker}; echo data ${path} $(ls ${path} | tr '\\n' ,); }`
   // musl runs in the background, because it waits for 5 s where an internal network refuses a name.
   // cat ends only after the last probe has written its line.
-  const script = `${startServers}
+  const script = `${startProxies}
+    httpd -p 0.0.0.0:81 -h /www 2> /dev/null || true
     {
     ${peers
       .map((each) =>
@@ -212,7 +230,7 @@ async function observeFrom(
     names='${[...names, ...peers.map(({ id }) => id)].join(' ')}'
     for name in $names; do echo musl $name $(musl-lookup $name all) & done
     echo musl itself $(musl-lookup $(hostname) all) &
-    embedded=$(grep 127.0.0.11 /etc/resolv.conf)
+    embedded=$(grep 0B00007F /proc/net/udp)
     for name in $names; do
       echo glibc $name $(getent ahostsv4 $name)
       [ -z "$embedded" ] || echo nginx $name $(wget -qO- 127.0.0.1:82/?name=$name)
@@ -244,6 +262,7 @@ async function observeFrom(
 function judge(
   { expected, actual }: Record<'expected' | 'actual', readonly Observation[]>,
   spread: readonly Container[],
+  scope: Scope,
 ): Verdict {
   const keyOf = ({ client, probe, subject }: Observation) =>
     `${client?.service ?? 'LAN'}: ${probe} ${subject}`
@@ -255,13 +274,29 @@ function judge(
   const known: string[] = []
   for (const each of actual) {
     const results = wanted.get(keyOf(each))?.map(({ result }) => result) ?? []
-    if (results.includes(each.result)) continue
-    const list = isKnownDifference(each, results[0] ?? '', spread) ? known : differences
+    const owner = ownerOfName(each, scope)
+    const isAstray = owner === 'service' && each.result === lanNamesake
+    if (results.includes(each.result) && !isAstray) continue
+    // Unlike under Docker, a missing name of the project is not looked for on the LAN.
+    const isKeptFromLan = owner && each.result === '' && results.includes(lanNamesake)
+    const isKnown =
+      !isAstray && (isKeptFromLan || isKnownDifference(each, results[0] ?? '', spread))
+    const list = isKnown ? known : differences
     list.push(
       `${keyOf(each)} on ${each.client?.host.host.name}: "${each.result}", but "${results[0]}" with Compose`,
     )
   }
   return { compared: actual.length, differences, known }
+}
+
+/** Says whether the file of a client on starling's network has the name, for a service on that network or otherwise. */
+function ownerOfName({ client, subject }: Observation, { projects }: Scope) {
+  const { services = {} } = projects.find(({ name }) => name === client?.project)?.file ?? {}
+  const { network_mode, networks = {} } = services[subject] ?? { network_mode: 'absent' }
+  const isMember = !network_mode && `${Object.keys(networks as Keys)}` !== 'quiet'
+  if (!client?.resolvConf.includes('starling')) return undefined
+  if (isMember) return 'service'
+  return JSON.stringify(services).includes(`"${subject}"`) ? 'other' : undefined
 }
 
 function isKnownDifference(
@@ -270,10 +305,10 @@ function isKnownDifference(
   spread: readonly Container[],
 ): boolean {
   if (!client || probe === 'connect') return false
-  // musl uses the search domains, as glibc does.
-  if (probe === 'musl' && ['nas', 'printer'].includes(subject)) return expected === ''
+  // Without a way to the outside, no public domain comes before the tasks.
+  if (subject === 'tasks.web') return expected === '' && result.endsWith('/web')
   // Docker itself answers the ids of the host's containers, and the own names of those of other projects.
-  const isAskedAsWritten = probe === 'nginx' || subject.includes('.')
+  const isAskedAsWritten = probe === 'nginx' || client.resolvConf.includes('127.0.0.11')
   // It also answers those of the client's own project, if they have left its networks since its creation.
   const isStranger = ({ project, createdAt }: Container) =>
     project !== client.project || (expected === '' && createdAt > client.createdAt)

@@ -16,6 +16,8 @@ export interface PlacedProject {
 }
 
 export const externalNetwork = 'proxy'
+/** Machines of the LAN, of which all but the first have namesakes in the projects. */
+export const lanNames = ['nas', 'db', 'sql', 'later']
 const serviceNames = ['db', 'web', 'edge', 'job_queue', 'api.v2']
 export const aliases = ['sql', 'cache', 'db', 'db.example.org', 'example.test']
 const bridgeOption = (name: string, value: string) => ({
@@ -101,7 +103,10 @@ function drawProject(
       ...maybe(0.85, { networks: Object.fromEntries(own.map((key) => [key, attach(key)])) }),
       ...(copies === 'replicas' && { deploy: { replicas: 2 } }),
       ...maybe(0.3, {
-        hostname: random.sample([`host${at}`, `host${at}.${name}.test`, 'cache'], 1)[0],
+        hostname: random.sample(
+          [`host${at}`, `host${at}.${name}.test`, 'cache', 'example.test', 'nas'],
+          1,
+        )[0],
       }),
       ...maybe(0.1, { domainname: 'corp.test' }),
       ...ifSingle(0.3, {

@@ -104,6 +104,31 @@ const steps: Readonly<
       ),
   },
   edit: { take: edit },
+  'add a service': {
+    isPossible: ({ project }) => !project.services.later,
+    async take({ project, service, random }) {
+      const [network = ''] = Object.keys(project.services[service]?.networks ?? {}).filter(
+        (each) => each !== 'quiet',
+      )
+      const networks = { [network || 'default']: {} }
+      project.services.later = { image: 'stand-in', restart: 'unless-stopped', networks }
+      project.hosts.later = [random.below(2)]
+      await project.writeFiles()
+      await project.runOnBoth('up -d', ['later'])
+      await project.runOnBoth('up -d')
+    },
+  },
+  // It runs for one comparison, because Docker starts such a container in any order after a reboot.
+  'run beside a service': {
+    isPossible: isSingle,
+    async take({ project, service }) {
+      await project.runOnBoth('up -d')
+      project.services.beside = { image: 'stand-in', network_mode: `service:${service}` }
+      project.hosts.beside = project.hosts[service] ?? []
+      await project.writeFiles()
+      await project.runOnBoth('up -d --no-deps', ['beside'])
+    },
+  },
   move: {
     isPossible: (scene) => isSingle(scene) && !has(scene, /quiet|gw_priority|interface_name/),
     take: move,
@@ -131,6 +156,11 @@ export async function takeDrawnStep(
   projects: readonly RunningProject[],
   random: Random,
 ): Promise<string> {
+  for (const each of projects.filter(({ services }) => services.beside)) {
+    await each.runOnBoth('down', ['beside'])
+    delete each.services.beside
+    await each.writeFiles()
+  }
   const project = random.pick([...projects, ...projects.slice(0, 1)])
   const service = random.pick(Object.keys(project.services))
   const scene = { sites, random, project, service, host: random.pick(sites.cluster) }

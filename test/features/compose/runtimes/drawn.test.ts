@@ -7,7 +7,7 @@ import { withLab } from '../../../e2e/lab.ts'
 import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { randomSeed } from '../../../seed.ts'
 import { compareWithCompose } from './comparison.ts'
-import { drawProjects, type PlacedProject } from './draw-projects.ts'
+import { drawProjects, lanNames, type PlacedProject } from './draw-projects.ts'
 import { bootSites, drawExternalNetworks } from './drawn-site.ts'
 import { ComposeLab } from './hosts.ts'
 
@@ -30,13 +30,13 @@ async function startShare(
   for (const { name, hosts } of projects) {
     const services = Object.keys(hosts).filter((service) => hosts[service]?.includes(index))
     if (services.length > 0)
-      await host.sh(`cd ${name}; starling compose up -d ${services.join(' ')}`)
+      await host.sh(`cd ${name}; starling compose up -d --yes ${services.join(' ')}`)
   }
 }
 
 test('drawn projects behave as on one host', (t) =>
   withLab('spread-drawn', async (lab) => {
-    await using site = await ComposeLab.create(lab)
+    await using site = await ComposeLab.create(lab, lanNames)
     const sites = await bootSites(site)
     const { reference, cluster } = sites
     for (let seed = randomSeed; seed < randomSeed + cases; seed += 1)
@@ -59,7 +59,7 @@ test('drawn projects behave as on one host', (t) =>
           startOnOneHost(reference, projects),
           ...cluster.map((host, at) => startShare(host, at, projects)),
         ])
-        const { compared, differences, known } = await compareWithCompose(sites)
+        const { compared, differences, known } = await compareWithCompose(sites, { projects })
         t.diagnostic(`${compared} probes, ${known.length} known differences`)
         const files = projects.map((each) => JSON.stringify(each))
         assert.ok(differences.length === 0, [...differences, ...files].join('\n'))

@@ -35,10 +35,15 @@ export class ComposeLab implements AsyncDisposable {
     const records = {
       [router.address]: [
         `example.test,${outsideAddress}`,
-        `printer.office,192.0.2.9`,
+        'printer.office,192.0.2.9',
+        'tasks.web,192.0.2.10',
         ...lanNames.map((name) => `${name}.lan,${lanNamesake}`),
       ],
-      [outsideAddress]: ['example.test,192.0.2.81', 'private.test,192.0.2.82'],
+      [outsideAddress]: [
+        'example.test,192.0.2.81',
+        'private.test,192.0.2.82',
+        'tasks.web,192.0.2.10',
+      ],
     }
     for (const [address, all] of Object.entries(records))
       site.#cleanup.use(

@@ -170,10 +170,9 @@ test('a project across two hosts', (t) =>
       },
     )
 
-    await t.test('finds the services of its own host while the agent hangs', async () => {
-      await eventually(h2, 'docker exec shop-worker-1 cat /etc/resolv.conf', /^search [0-9a-f]{8}/)
+    await t.test('finds the services of all hosts while the agent hangs', async () => {
       await h2.sh(`trap 'systemctl kill -s CONT starling' EXIT; systemctl kill -s STOP starling
-        cd shop; starling compose exec -T worker musl-lookup db; ${call('worker', 'db')}`)
+        cd shop; starling compose exec -T worker musl-lookup db; ${call('worker', 'db')}; ${call('worker', 'web')}`)
     })
 
     await t.test('returns after a power cut, and lets nothing out meanwhile', async () => {

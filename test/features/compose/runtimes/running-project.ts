@@ -113,9 +113,12 @@ export class RunningProject {
     return this.#isNested ? 'deploy/compose.yml' : 'compose.yaml'
   }
 
-  #run(host: DockerHost, script: string): ReturnType<DockerHost['tryScript']> {
+  /** The operator insists on a name that misleads only the programs which ask Docker. */
+  async #run(host: DockerHost, script: string): ReturnType<DockerHost['tryScript']> {
     this.log.push(`${host.host.name}# ${script}`)
-    return host.tryScript(script)
+    const result = await host.tryScript(script)
+    const isRefused = result.exitCode === 1 && result.stderr.includes('that ask 127.0.0.11')
+    return isRefused ? this.#run(host, script.replace(/ (up|create) /, '$&--yes ')) : result
   }
 
   #drawCall(words: string): (program: string, words: string) => string {

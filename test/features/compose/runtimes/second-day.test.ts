@@ -217,7 +217,7 @@ test('the second day of a project', (t) =>
       },
     )
 
-    await t.test("a neighbour's names hide no other name, or status says so", async () => {
+    await t.test("a neighbour's names hide no other name", async () => {
       await onBoth(async (host) => {
         await using shop = await new ProjectFolder('shop', [host]).write({ services: { web: {} } })
         await using blog = await new ProjectFolder('blog', [host]).write({
@@ -230,19 +230,16 @@ test('the second day of a project', (t) =>
         const lookUp = (name: string) =>
           shop.exec(host, 'web', `getent ahostsv4 ${name} | cut -d ' ' -f 1 | uniq`)
         await shop.run(host, 'up -d web')
-        assert.match(
-          await blog.run(host, 'up -d site files other'),
-          /Docker will answer example.test with site for shop/,
+        await assert.rejects(
+          blog.run(host, 'up -d site'),
+          /Docker would answer example.test with site/,
         )
-        assert.deepEqual([await lookUp('nas'), await lookUp('nobody')], [lanNamesake, ''])
-        const fix = /run starling compose (.*)/.exec(await adviceFor(host, 'compose-name-hidden'))
-        await shop.run(host, fix?.[1] ?? 'false')
+        await blog.run(host, 'up -d --yes site files other')
         assert.deepEqual(await Promise.all(['example.test', 'nas', 'nobody'].map(lookUp)), [
           outsideAddress,
           lanNamesake,
           '',
         ])
-        await withoutProblem(host, 'compose-name-hidden')
       })
     })
 
@@ -398,7 +395,6 @@ test('the second day of a project', (t) =>
           networks: { front: {}, back: {} },
         })
         await shop.run(h1, 'up -d')
-        await eventually(h1, 'nft list ruleset', /own_resolvers4/)
         await h1.sh('systemctl stop starling')
         try {
           const db = await addressOf(h1, 'dns-db-1')

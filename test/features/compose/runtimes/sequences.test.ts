@@ -9,7 +9,7 @@ import { Random } from '../../../../simulations/sim/random.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { randomSeed } from '../../../seed.ts'
 import { type Container, compareWithCompose, type Sites } from './comparison.ts'
-import { drawProjects } from './draw-projects.ts'
+import { drawProjects, lanNames } from './draw-projects.ts'
 import { takeDrawnStep } from './draw-steps.ts'
 import { bootSites, drawExternalNetworks } from './drawn-site.ts'
 import { ComposeLab } from './hosts.ts'
@@ -57,8 +57,9 @@ async function runSequence(sites: Sites, random: Random, log: string[]): Promise
     const sampling = random.fork()
     const { compared, differences, spread } = await compareWithCompose(sites, {
       names: (all) => [
-        ...new Set([...services, ...sampling.sample(all.toSorted(), otherNameCount)]),
+        ...new Set([...services, 'later', ...sampling.sample(all.toSorted(), otherNameCount)]),
       ],
+      projects: projects.map(({ name, services }) => ({ name, file: { services } })),
       marker: `step${step}`,
     })
     probes += compared
@@ -75,7 +76,7 @@ const removeAll = (forget: string): string => `
 
 test('drawn sequences behave as on one host', (t) =>
   withLab(`spread-steps-${randomSeed}`, async (lab) => {
-    await using site = await ComposeLab.create(lab)
+    await using site = await ComposeLab.create(lab, lanNames)
     const sites = await bootSites(site)
     for (let seed = randomSeed; seed < randomSeed + cases; seed += 1)
       await t.test(`SEED=${seed}`, async (t) => {

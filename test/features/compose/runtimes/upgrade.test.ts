@@ -61,6 +61,9 @@ test('a project keeps running through an upgrade, with its volumes and addresses
     const before = await Promise.all(hosts.map(runs))
     await h2.sh('dpkg -i own.deb; starling status --wait')
     await assertAllIsWell()
+    // The release has started these containers.
+    await h2.sh(`trap 'systemctl start starling; starling status --wait' EXIT; systemctl stop starling
+      docker exec shop-api-1 sh -c 'musl-lookup web && getent hosts db && getent hosts example.test'`)
     await shop.run(h1, 'up -d')
     assert.deepEqual(await Promise.all(hosts.map(runs)), before)
 

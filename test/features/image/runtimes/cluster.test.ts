@@ -109,6 +109,17 @@ test('hosts with only Docker and the image', (t) =>
       }).then(() => undefined),
     )
 
+    await t.test(
+      "answer names without privileges, while the agent's container is stopped",
+      async () => {
+        const pid = '$(grep -l starling-resolv /proc/[0-9]*/comm | cut -d / -f 3)'
+        assert.match(await h2.sh(`cat /proc/${pid}/status`), /^Uid:\s+65534.*^CapPrm:\s+0+$/ms)
+        await h2.sh(`trap 'docker start starling' EXIT; docker stop starling; kill -9 ${pid}
+        ${fetchFrom('two', 'one.shop.starling.internal')}`)
+        await waitUntilOk(h2)
+      },
+    )
+
     const withoutLoss = async (act: () => Promise<unknown>) =>
       assertNoPingLost(
         (script) => h1.sh(`docker exec one sh -c '${script}'`),
@@ -149,7 +160,8 @@ test('hosts with only Docker and the image', (t) =>
           assert.match(upgraded, / starling:new$/)
           await host.sh(upgrade('new'))
           assert.equal(await host.sh(container), upgraded)
-          assert.doesNotMatch(await host.sh('docker ps -a'), /starling-/)
+          assert.doesNotMatch(await host.sh('docker ps -a'), /starling-(?!resolver$)/m)
+          assert.match(await host.sh(`${container}-resolver`), / starling:new$/)
         }),
       )
     })

@@ -10,10 +10,7 @@ import {
   recordLimits,
   recordUnlessTombstone,
 } from '../../../../src/core/records/record.ts'
-import {
-  dnsNameListName,
-  extractNamesAndSuffixes,
-} from '../../../../src/features/names/core/name-list.ts'
+import { dnsNameListName } from '../../../../src/features/names/core/name-list.ts'
 import { createStateMachine } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
 import {
@@ -32,6 +29,7 @@ import {
   parsePrefixOrThrow,
 } from '../../../core/fixtures.ts'
 import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
+import { lookUp } from '../files-in-memory.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const dns = { stateMachines: [createStateMachine], featureTables: [dnsRedirectTable] }
@@ -57,11 +55,13 @@ const stop = (host: TestHost, id: string) =>
     address: undefined,
   })
 
-const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
-  host.agent
-    .view()
-    .names?.resolve({ name, project }, turn)
-    .map(({ text }) => text)
+function resolved(host: TestHost, name: string, domain = '', turn = 0): readonly string[] {
+  const found = lookUp(host, `${name}.starling.internal`, { domain, turn })
+  return typeof found === 'string' ? [] : found
+}
+
+const nameOf = (host: TestHost, address: string) =>
+  lookUp(host, `${address.split('.').reverse().join('.')}.in-addr.arpa`)
 
 const published = (host: TestHost) =>
   recordUnlessTombstone(host.effectsOfType('publish').at(-1)?.entry)
@@ -102,7 +102,7 @@ describe('a name', () => {
     assert.deepEqual(resolved(host, 'db'), [address], 'at once on its own host')
     cluster.advance(50)
     assert.deepEqual(resolved(other, 'sql'), [address])
-    assert.equal(other.agent.view().names?.nameOf(parseAddressOrThrow(address)), 'db')
+    assert.equal(nameOf(other, address), 'db.starling.internal')
     host.restart()
     cluster.connectAll()
     cluster.advance(5_000)
@@ -126,7 +126,7 @@ describe('a name', () => {
       cluster.settle()
     }
     name('earlier', ['wrong'])
-    assert.equal(host.agent.view().names?.nameOf(address), undefined)
+    assert.equal(nameOf(host, address.text), 'unknown')
     name('one', ['late'])
     host.restart()
     cluster.advance(5_000)
@@ -251,9 +251,9 @@ describe('a lookup', () => {
     const [cluster, host] = started()
     publish(cluster, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
     publish(cluster, host, c, named('172.21.0.2 db'))
-    assert.deepEqual(resolved(host, 'db')?.sort(), ['172.20.0.22', '172.20.0.3', '172.21.0.2'])
+    assert.deepEqual(resolved(host, 'db'), ['172.20.0.22', '172.20.0.3', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
-    assert.equal(host.agent.view().names?.nameOf(parseAddressOrThrow('172.20.0.2')), 'db2')
+    assert.equal(nameOf(host, '172.20.0.2'), 'db2.starling.internal')
   })
 
   it("prefers the asker's project, and never looks into another", () => {
@@ -292,7 +292,8 @@ describe('a lookup', () => {
     cluster.settle()
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
-    assert.equal(host.agent.view().names?.nameOf(parseAddressOrThrow('172.20.0.2')), undefined)
+    assert.equal(nameOf(host, '172.20.0.2'), 'unknown')
+    assert.equal(lookUp(host, 'db', { domain: 'shop' }), 'missing')
     host.receive(c.signer(makeTombstone(makeRecord(c, { version: { incarnation: 1, seqno: 3 } }))))
     cluster.settle()
     assert.deepEqual(resolved(host, 'db'), [])
@@ -356,20 +357,13 @@ describe('convergence', () => {
 })
 
 describe('the redirect', () => {
-  it("follows the host's resolver", () => {
-    const [cluster, host] = started()
-    const fallbacks = [parseAddressOrThrow('10.0.1.1')]
-    host.push({ type: 'resolvers-changed', fallbacks })
-    cluster.advance(1_000)
-    assert.deepEqual(host.desiredStates(dnsRedirectTable).at(-1)?.fallbacks, fallbacks)
-  })
-
   it('counts as missing only if it was seen to be', () => {
     const [cluster, host] = started()
+    host.push({ type: 'dns-listeners-changed', listeners: [] })
     const isMissingAfter = (outcome: ResourceReconcileResult) => {
       host.firewallResults.dnsRedirect = outcome
       cluster.advance(61_000)
-      return host.agent.view().names?.lacksRedirect
+      return host.agent.view().nameSources?.redirect.isMissing
     }
     assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
     assert.equal(isMissingAfter({ error: 'nft is not there', isProgramMissing: true }), true)
@@ -378,13 +372,11 @@ describe('the redirect', () => {
   })
 })
 
-it('knows each parent of a long name, and looks one up as a name without reading a page', () => {
+it('knows each parent of a long name', () => {
   const [cluster, host] = started()
   const name = 'a.b.c.d.e.f.shop'
   run(cluster, host, 'c1', name)
-  const hasBelow = (parent: string) =>
-    host.agent.view().names?.hasSubdomains({ name: parent, project: '' })
+  const hasBelow = (parent: string) => lookUp(host, `${parent}.starling.internal`).length === 0
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
-  assert.ok(!extractNamesAndSuffixes(`10.0.0.1 ${name}`).includes('shop'))
 })

@@ -3,26 +3,26 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
-import { parseAddressOrThrow } from '../../../core/fixtures.ts'
+import { parseAddressOrThrow, parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import { findExpensiveRules } from '../../../core/kernel/costly-rules.ts'
 
 const contents = dnsRedirectTable.contents({
-  gateways: ['172.16.0.1', 'fd00:10::1'].map(parseAddressOrThrow),
+  subnets: ['172.16.0.0/22', 'fd00:10::/64'].map(parsePrefixOrThrow),
   bridge: 'starling0',
-  fallbacks: [parseAddressOrThrow('10.0.1.1')],
+  listeners: ['169.254.83.53', 'fd53:83::53'].map(parseAddressOrThrow),
 })
 
 test('a packet that is not DNS costs only comparisons', () => {
   const filterRules = contents.chains.flatMap(({ base, rules }) =>
     base?.includes('filter') ? rules : [],
   )
-  assert.ok(filterRules.length >= 3, 'each hook has a rule')
+  assert.ok(filterRules.length >= 2, 'each hook has a rule')
   assert.deepEqual(findExpensiveRules(contents), [])
 })
 
-test('a packet passes one filter chain at each of three hooks', () => {
+test('a packet passes one filter chain at each of two hooks', () => {
   const hooks = contents.chains.flatMap(
     ({ base = '' }) => /filter hook (\w+)/.exec(base)?.[1] ?? [],
   )
-  assert.deepEqual(hooks.sort(), ['input', 'output', 'prerouting'])
+  assert.deepEqual(hooks.sort(), ['input', 'output'])
 })

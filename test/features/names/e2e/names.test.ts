@@ -1,7 +1,7 @@
 /** Looks names up on real hosts, with dig, glibc and busybox, while agents and resolvers fail. */
 
 import assert from 'node:assert/strict'
-import { readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
@@ -9,6 +9,7 @@ import {
   dig,
   dnsperf,
   resolvConfPathOf,
+  resolverPidOf,
   runWithResolvConf,
   startAgentWithDns,
   startDnsmasq,
@@ -125,7 +126,7 @@ test('names', (t) =>
       assert.ok(await isHealthy(h2))
       await writeFile(resolvConfPathOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
       await until('it is reported', async () =>
-        (await fetchProblems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
+        (await fetchProblems(h1)).get('dns-no-resolver')?.includes("only starling's own"),
       )
       await using _stub = await startDnsmasq(h1, '127.0.0.53', [
         '--listen-address=127.0.0.53',
@@ -182,7 +183,7 @@ test('names', (t) =>
       const result = await runtime.add(attachment)
       assert.deepEqual(result.dns, {
         nameservers: [near.at(4, 1), near.at(6, 1)],
-        search: ['starling.internal', 'corp.test'],
+        search: ['starling.internal', 'corp.tesT'],
       })
       await answers(far, 'cache', [result.ips[0]?.address.split('/')[0] ?? ''])
       await runtime.del(attachment)
@@ -228,6 +229,37 @@ test('names', (t) =>
       await answers(near, db, [four])
     })
 
+    await t.test(
+      'outside are answered while two other containers ask for a silent zone',
+      async () => {
+        const file = (name: string) => join(lab.directory, name)
+        await writeFile(file('silent'), 'silent.test A\n')
+        await writeFile(file('www'), 'www.test A\n')
+        // The name begins at this bit of the datagram.
+        await runShellCommand(
+          outside,
+          `nft 'table ip zone { chain in { type filter hook input priority 0;
+          udp dport 53 @th,168,48 0x${Buffer.from('silent').toString('hex')} drop; }; }'`,
+        )
+        const greedy = [10, 11].map((last) =>
+          h1.addContainer(`${near.at(4, last)}/22`, near.at(4, 1)),
+        )
+        const run = (
+          container: { namespace: string },
+          name: string,
+          open: number,
+          more: string[] = [],
+        ) => dnsperf(container, common4, { file: file(name), seconds: 4, open, more })
+        const floods = (await Promise.all(greedy)).map((each) =>
+          run(each, 'silent', 2_000, ['-Q', '500']),
+        )
+        const { sent, answered } = await run(near.container, 'www', 10, ['-Q', '50', '-t', '5'])
+        assert.ok((await Promise.all(floods)).every((each) => each.sent > 600))
+        assert.ok(sent > 0)
+        assert.equal(answered, sent)
+      },
+    )
+
     await t.test("leave the host's other packets alone, whatever bytes they carry", async () => {
       using server = await listenAndRecordSourceAddresses(near.container)
       for (const family of [4, 6] as const) {
@@ -243,54 +275,51 @@ test('names', (t) =>
       }
     })
 
-    await t.test('cost one retry while the agent restarts', async () => {
-      await h1.stopAgent('SIGKILL')
-      await runShellCommand(
-        h1,
-        `nft 'add table inet seen; add chain inet seen in { type filter hook input priority 0; }
-        add rule inet seen in ip protocol udp th dport 53 counter
-        add rule inet seen in ip6 nexthdr udp th dport 53 counter
-        add rule inet seen in tcp dport 53 counter
-        add table inet refused; add chain inet refused out { type filter hook output priority 0; }
-        add rule inet refused out oifname starling0 icmp type destination-unreachable counter
-        add rule inet refused out oifname starling0 icmpv6 type destination-unreachable counter'`,
-      )
-      // A busy machine may need longer for a start than the 5 s that glibc waits by default.
-      const lookups = Promise.all([
-        inContainer('RES_OPTIONS="timeout:8 attempts:2" getent ahostsv4 db.starling.internal.'),
-        dig(near.container, near.at(6, 1), '+tries=2', db),
-        ask(near, '+tcp', '+timeout=20', db),
-      ])
-      await until(
-        'all have asked',
-        async () => !/packets 0 /.test(await runShellCommand(h1, 'nft list table inet seen')),
-      )
-      assert.doesNotMatch(await runShellCommand(h1, 'nft list table inet refused'), /packets [1-9]/)
-      await startAgentWithDns(h1, options)
-      const [glibc, ...digs] = await lookups
-      assert.ok(glibc.includes(four), glibc)
-      for (const { answers: all, output } of digs) assert.deepEqual(all, [four], output)
+    await t.test('are answered by a process without privileges, and without the key', async () => {
+      const status = await readFile(`/proc/${await resolverPidOf(h1)}/status`, 'utf8')
+      for (const line of [/^Uid:\s+65534\s+65534\s+65534/m, /^CapPrm:\s+0+$/m])
+        assert.match(status, line)
     })
 
-    await t.test('outside return within 15 s of a stop, also on a socket that stays', async () => {
-      const isAnswered = async (name: string) =>
-        (await ask(near, '-b', '0.0.0.0#5300', '+timeout=1', name)).answers[0]
-      await until('the agent answers', async () => (await isAnswered(db)) === four)
-      await h1.stopAgent('SIGKILL')
-      await until('the kernel forwards', () => isAnswered('www.test'), 15_000)
-      for (const server of [common4, near.at(4, 1)]) {
-        for (const place of [near.container, h1]) {
-          for (const transport of ['+notcp', '+tcp'])
-            assert.deepEqual((await dig(place, server, transport, 'www.test')).answers, [
-              '192.0.2.2',
-            ])
-        }
+    await t.test('outlive the agent, and the next one takes the resolver over', async () => {
+      const before = await resolverPidOf(h1)
+      for (const signal of ['SIGKILL', 'SIGTERM'] as const) {
+        await h1.stopAgent(signal)
+        for (const server of [common4, near.at(4, 1), common6])
+          for (const transport of ['+notcp', '+tcp']) {
+            const { answers: all } = await dig(near.container, server, transport, db, 'www.test')
+            assert.deepEqual(all, [four, '192.0.2.2'].sort())
+          }
+        await startAgentWithDns(h1, options)
+        await until('h1 is well', () => isHealthy(h1).catch(() => false))
       }
-      assert.deepEqual((await dig(h2, near.at(4, 1), '+timeout=1', 'www.test')).answers, [])
-      await startAgentWithDns(h1, options)
-      await until('the agent answers', async () => (await isAnswered(db)) === four)
+      assert.equal(await resolverPidOf(h1), before)
       assert.ok(!h1.logLines.some(({ code }) => code === 'firewall-restored'))
     })
+
+    await t.test('return after a crash of the resolver, whose silence is a problem', async () => {
+      const pid = await resolverPidOf(h1)
+      process.kill(pid, 'SIGSTOP')
+      await until('it is reported', async () =>
+        (await fetchProblems(h1)).get('dns-failed')?.includes('does not answer'),
+      )
+      process.kill(pid, 'SIGKILL')
+      await answers(near, db, [four])
+      await until('h1 is well', () => isHealthy(h1))
+    })
+
+    await t.test(
+      'are written again if their files have gone, and a failure is a problem',
+      async () => {
+        const directory = join(h1.directory, 'names')
+        await mkdir(`${directory}.draft`)
+        await rm(directory, { recursive: true })
+        await until('it is reported', async () => (await fetchProblems(h1)).has('dns-outdated'))
+        await rm(`${directory}.draft`, { recursive: true })
+        await answers(near, db, [four])
+        await until('h1 is well', () => isHealthy(h1))
+      },
+    )
 
     await t.test('that a firewall drops are reported', async () => {
       await runShellCommand(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
@@ -317,7 +346,10 @@ test('names', (t) =>
         async () => !/starling-dns/.test(await runShellCommand(h1, 'nft list tables')),
       )
       assert.match((await h1.cli('names')).stderr, /start it with --dns/)
-      assert.doesNotMatch(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8'), /:1EAD 0/)
+      await until(
+        'the resolver ends',
+        async () => !/:1EAD 0/.test(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8')),
+      )
     })
   }))
 

@@ -6,10 +6,10 @@ import {
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../../core/addresses/declared-networks.ts'
-import { linkToTheAgent, localAliasesOf, localLinksOf, namesForTheAgent } from './local-aliases.ts'
+import { linkToTheAgent, namesForTheAgent } from './links.ts'
 import { type MountedFile, mountTargets } from './mounts.ts'
 import { hostBindingOf, type Plan, type PlannedMember, wayOutOf } from './networks.ts'
-import { resolversOf } from './override.ts'
+import { forwardedServersOf, resolversOf, searchDomainsOf } from './resolv-conf.ts'
 
 export interface Endpoint {
   readonly Aliases?: readonly string[] | null
@@ -26,6 +26,7 @@ export interface ContainerDefinition {
     readonly Binds?: readonly string[] | null
     readonly Mounts?: readonly { readonly Target: string }[] | null
     readonly Dns?: readonly string[]
+    readonly ReadonlyRootfs?: boolean
     readonly PortBindings?: Readonly<
       Record<string, readonly { readonly HostIp?: string }[] | null>
     > | null
@@ -47,8 +48,8 @@ export interface NewContainer {
   readonly files: readonly (Pick<MountedFile, 'kind'> & { readonly path: string })[]
 }
 
-/** Nobody looks it up. As any local alias, it proves that the container's label is not the image's. */
-const oneOffAlias = `run.${localAliasDomain}`
+/** Nobody looks it up. It proves that the container's label is not the image's. */
+const memberAlias = `run.${localAliasDomain}`
 
 export function completeDefinition(
   plan: Plan,
@@ -58,8 +59,6 @@ export function completeDefinition(
   const { member, mac, hasEndpointMacs, files } = container
   const { Labels, HostConfig, NetworkingConfig } = definition
   const endpoints = Object.entries(NetworkingConfig?.EndpointsConfig ?? {})
-  const options = member.service.read_only ? 'z,ro' : 'z'
-  const binds = files.map(({ path, kind }) => `${path}:${mountTargets[kind]}:${options}`)
   const hasServiceName = endpoints.some(([, { Aliases }]) => Aliases?.includes(member.name))
   return {
     ...definition,
@@ -69,8 +68,7 @@ export function completeDefinition(
       [networksLabelKey]: JSON.stringify(declarationOf(plan, container, { hasServiceName })),
     },
     HostConfig: {
-      ...HostConfig,
-      Binds: [...(HostConfig.Binds ?? []), ...binds],
+      ...withMountedFiles(definition, files).HostConfig,
       Dns: resolversOf(plan, member),
       ...(HostConfig.PortBindings && { PortBindings: bindPorts(member, HostConfig.PortBindings) }),
     },
@@ -82,6 +80,19 @@ export function completeDefinition(
         ]),
       ),
     },
+  }
+}
+
+export function withMountedFiles(
+  definition: ContainerDefinition,
+  files: NewContainer['files'],
+): ContainerDefinition {
+  const { HostConfig } = definition
+  const options = HostConfig.ReadonlyRootfs ? 'z,ro' : 'z'
+  const binds = files.map(({ path, kind }) => `${path}:${mountTargets[kind]}:${options}`)
+  return {
+    ...definition,
+    HostConfig: { ...HostConfig, Binds: [...(HostConfig.Binds ?? []), ...binds] },
   }
 }
 
@@ -101,17 +112,13 @@ function bindPorts(member: PlannedMember, ports: PortBindings): PortBindings {
 
 export function completeEndpoint(
   plan: Plan,
-  { member, name, isOneOff, mac, hasEndpointMacs }: NewContainer,
+  { member, mac, hasEndpointMacs }: NewContainer,
   { network, endpoint }: { readonly network: string; readonly endpoint: Endpoint },
 ): Endpoint {
-  const aliases = isOneOff
-    ? [oneOffAlias]
-    : localAliasesOf(plan, member, { carrier: network, containerName: name })
   const foreignNames = network === plan.host.network ? plan.host.foreignNames : []
   const forwarded = new Set([...namesForTheAgent(plan, [member]), ...foreignNames])
-  const Links = [...Array.from(forwarded, linkToTheAgent), ...localLinksOf(plan, member, network)]
-  if (network !== plan.host.network)
-    return { ...endpoint, Links, Aliases: [...(endpoint.Aliases ?? []), ...aliases] }
+  const Links = Array.from(forwarded, linkToTheAgent)
+  if (network !== plan.host.network) return { ...endpoint, Links }
   // starling's network takes the default route, unless another must keep it. Docker knows priorities from 28 on.
   const [wayOut, { gw_priority = 0 } = {}] = wayOutOf(member) ?? []
   const GwPriority = gw_priority + (wayOut?.keepsRoute ? -1 : 1)
@@ -119,7 +126,7 @@ export function completeEndpoint(
   return {
     ...endpoint,
     Links,
-    Aliases: aliases,
+    Aliases: [memberAlias],
     GwPriority,
     ...(mac && hasEndpointMacs && { MacAddress: mac }),
   }
@@ -133,7 +140,7 @@ export const mountTargetsIn = ({ HostConfig }: ContainerDefinition): string[] =>
 
 function declarationOf(
   plan: Plan,
-  { member, isOneOff, mac }: NewContainer,
+  { member, mac }: NewContainer,
   { hasServiceName }: { readonly hasServiceName: boolean },
 ): NetworkDeclaration {
   const { declaration } = member
@@ -146,7 +153,8 @@ function declarationOf(
     ...declaration,
     networks,
     macAddress: mac,
-    hasLocalAliases: !isOneOff || undefined,
+    forwardTo: forwardedServersOf(plan, member),
+    search: searchDomainsOf(plan, member),
     maskedNames: maskedNames.length > 0 ? maskedNames : undefined,
   }
 }

@@ -1,5 +1,6 @@
 /** Sums up a file for the agent, which compares it with the files of other hosts. */
 
+import { nameWord } from '../../../../core/addresses/declared-networks.ts'
 import { isDataMount } from '../data-mounts.ts'
 import { digestOf } from '../list.ts'
 import type { FileService } from '../local-services.ts'
@@ -8,6 +9,18 @@ import type { Service } from './project.ts'
 import { isGlobal } from './stack.ts'
 
 export const hasData = ({ volumes = [] }: Service): boolean => volumes.some(isDataMount)
+
+/** An alias with a dot is left out, because it may stand in for an outside name only while its container runs. */
+export const aliasWordsOf = ({ members }: Plan, active: readonly string[]): string[] =>
+  members
+    .filter(({ name }) => active.includes(name))
+    .flatMap(({ name: service, service: { hostname, container_name }, declaration }) =>
+      declaration.networks.flatMap(({ name: network, aliases }) =>
+        [...aliases, hostname, container_name].flatMap((name) =>
+          name && name !== service && !name.includes('.') ? nameWord({ network, name }) : [],
+        ),
+      ),
+    )
 
 export function summarizeFile({ project, members, host }: Plan): {
   members: string[]

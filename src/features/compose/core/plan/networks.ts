@@ -5,6 +5,7 @@ import {
   type NetworkDeclaration,
 } from '../../../../core/addresses/declared-networks.ts'
 import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
+import type { Prefix } from '../../../../core/ip/prefix.ts'
 import { compareStrings } from '../../../../core/text/compare-strings.ts'
 import { fnv1a } from '../../../../core/text/fnv1a.ts'
 import { saltPrefixOf } from '../local-services.ts'
@@ -16,6 +17,7 @@ export interface HostFacts {
   readonly network: string
   /** The agent's addresses on the bridge. */
   readonly gateways: readonly string[]
+  readonly pools: readonly Prefix[]
   readonly dockerVersion: string
   /** Read only if the plan depends on it. */
   readonly composeVersion?: string
@@ -172,8 +174,8 @@ function planMember(
   return { name, service, attachments, ownDns, declaration }
 }
 
-const isInProject = (address: string, { services }: Project): boolean =>
-  address.startsWith('127.') ||
+export const isInProject = (address: string, { services }: Project): boolean =>
+  /^127\.|^::1$/.test(address) ||
   [...services.values()]
     .flatMap(({ networks = {} }) => Object.values(networks))
     .some((each) => each?.ipv4_address === address || each?.ipv6_address === address)

@@ -1,11 +1,11 @@
 /** Writes the override file that moves a project's services to starling's network. */
 
 import { isInternalOnly, networksLabelKey } from '../../../../core/addresses/declared-networks.ts'
-import { clusterNameserverByFamily } from '../../../../core/addresses/dns-names.ts'
 import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { traefikNetworkLabel, traefikNetworkOf } from './label-readers.ts'
 import { hostBindingOf, isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
 import { dependenciesOf, type Project, type Service } from './project.ts'
+import { resolversOf, searchDomainsOf } from './resolv-conf.ts'
 
 export interface OverrideScope {
   /** The services of this host. Compose must not learn of dependencies on any other. */
@@ -49,7 +49,9 @@ export function formatOverride(plan: Plan, scope: OverrideScope): string {
 
 /** True if `merged` is the project `read`, but for the keys that the override changes. It may lack some services. */
 export function isSameProject({ read, merged }: Record<'read' | 'merged', Project>): boolean {
-  const overridden = 'depends_on links networks dns dns_opt ports external_links'.split(' ')
+  const overridden = 'depends_on links networks dns dns_opt dns_search ports external_links'.split(
+    ' ',
+  )
   const restOf = ({ labels, ...service }: Service = {}) => [
     Object.entries(service).filter(([key]) => !overridden.includes(key)),
     Object.entries(labels ?? {}).filter(
@@ -79,9 +81,15 @@ export const toYaml = (value: unknown): string =>
   )
 
 function memberLines(plan: Plan, member: PlannedMember, { links }: OverrideScope): string[] {
+  // Another tool mounts no resolv.conf.
+  const search = links.length > 0 ? searchDomainsOf(plan, member) : []
   return [
+    ...(search.length > 0 ? [replace('dns_search', search)] : []),
     merge('labels', {
-      [networksLabelKey]: JSON.stringify(member.declaration),
+      [networksLabelKey]: JSON.stringify({
+        ...member.declaration,
+        ...(search.length > 0 && { search }),
+      }),
       [traefikNetworkLabel]: traefikNetworkOf(plan, member),
     }),
     ...networkLines(plan, member),
@@ -106,15 +114,7 @@ function networkLines({ project, host }: Plan, member: PlannedMember): string[] 
   return [replace('networks', { ...others, [ourKey]: { ...settings, priority } })]
 }
 
-export function resolversOf({ host }: Plan, { attachments, ownDns }: PlannedMember): string[] {
-  const [gateway = ''] = host.gateways
-  // The cluster's address would follow the default route, which may be on another network.
-  const agent = attachments.every(([{ fate }]) => fate === 'replaced')
-    ? clusterNameserverByFamily[gateway.includes(':') ? 6 : 4].text
-    : gateway
-  return [agent, ...ownDns]
-}
-
+/** If Docker saw an `ndots`, it would stop forwarding names without a dot. */
 function resolverOptionLines({ host }: Plan, { service }: PlannedMember): string[] {
   const options = service.dns_opt ?? host.resolver.dns_opt
   const withoutNdots = options.filter((each) => !each.startsWith('ndots:'))

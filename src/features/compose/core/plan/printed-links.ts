@@ -3,7 +3,7 @@
  * print for each of them. So Compose prints a placeholder, and the list takes its place.
  */
 
-import { linkToTheAgent, namesForTheAgent } from './local-aliases.ts'
+import { linkToTheAgent, namesForTheAgent } from './links.ts'
 import type { Plan } from './networks.ts'
 import { toYaml } from './override.ts'
 

@@ -47,7 +47,8 @@ export interface Service {
   readonly secrets?: readonly { readonly target?: string }[]
   readonly restart?: string
   readonly volumes_from?: readonly string[]
-  readonly read_only?: boolean
+  readonly privileged?: boolean
+  readonly cap_add?: readonly string[]
 }
 
 export interface Deploy {

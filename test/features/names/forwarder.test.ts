@@ -6,9 +6,8 @@ import { once } from 'node:events'
 import { it, type TestContext } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import { until } from '../../../simulations/lab/poll.ts'
-import { DnsForwarder } from '../../../src/features/names/dns-forwarder.ts'
 import { rcode, rcodeOf } from '../../../src/features/names/message.ts'
-import type { ResolverOptions } from '../../../src/features/names/resolv-conf.ts'
+import { Forwarder } from '../../../src/features/names/resolver/forwarder.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 
@@ -26,10 +25,10 @@ const faults: Readonly<Record<string, (id: number) => Packet>> = {
 /** A number is the code of the response. `closed`: nothing listens. `slow`: it answers only probes. */
 type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
 
-async function withResolvers(t: TestContext, manners: Manner[], options: ResolverOptions = {}) {
+async function withResolvers(t: TestContext, manners: Manner[], options = {}) {
   const clock = new FakeClock()
   const port = await findFreePort()
-  const forwarder = new DnsForwarder(clock, port)
+  const forwarder = new Forwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
   const asked: number[] = []
   const ids: number[] = []
@@ -49,19 +48,21 @@ async function withResolvers(t: TestContext, manners: Manner[], options: Resolve
     if (manners[at] !== 'closed') await once(socket.bind(port, address), 'listening')
     t.after(() => socket.close())
   }
-  t.after(() => forwarder.close())
-  const follow = () => forwarder.updateResolvers(addresses, options)
+  // Ends the queries that are still open.
+  t.after(() => clock.advance(60_000))
+  const upstream = { servers: addresses, ...options }
+  const follow = () => forwarder.findDown(upstream)
   follow()
   const ask = async (client = 'client') => {
-    const response = await forwarder.forward(query, client, 'udp')
+    const response = await forwarder.forward({ bytes: query, client, transport: 'udp' }, upstream)
     if (response) assert.equal(response.readUInt16BE(0), 7)
     return response && rcodeOf(response)
   }
   const received = (count: number) =>
     until('it is asked', () => asked.length >= count, 10_000, { pauseMs: 0 })
   const usable = (count: number) =>
-    until('it is probed', () => forwarder.usableResolvers.length === count)
-  return { clock, asked, ids, ask, received, follow, usable }
+    until('it is probed', () => addresses.length - follow().length === count)
+  return { clock, asked, ids, ask, received, usable }
 }
 
 it('takes a missing name for an answer, and asks nobody else', async (t) => {
@@ -95,20 +96,19 @@ for (const manner of Object.keys(faults)) {
 
 it('asks the next after a second of silence, and first until a probe is answered', async (t) => {
   const manners: Manner[] = ['silent', rcode.noError]
-  const { ask, asked, clock, received, follow, usable } = await withResolvers(t, manners)
+  const { ask, asked, clock, received, usable } = await withResolvers(t, manners)
   const waiting = ask()
   await received(1)
   await clock.advance(1_000)
-  assert.deepEqual([await waiting, await ask()], [rcode.noError, rcode.noError])
+  assert.equal(await waiting, rcode.noError)
   await clock.advance(3_000)
   await usable(1)
+  assert.equal(await ask(), rcode.noError)
   manners[0] = rcode.nxDomain
   await clock.advance(5_000)
-  assert.equal(await ask(), rcode.noError)
-  follow()
   await usable(2)
   assert.equal(await ask(), rcode.nxDomain)
-  assert.deepEqual(asked, [0, 1, 1, 1, 0])
+  assert.deepEqual(asked, [0, 1, 1, 0])
 })
 
 it("gives each resolver the time of resolv.conf's timeout", async (t) => {
@@ -135,7 +135,7 @@ it('keeps a resolver first that is slow with one name', async (t) => {
   manners[0] = rcode.nxDomain
   await clock.advance(1_000)
   assert.equal(await waiting, rcode.noError)
-  await until('it is asked again', async () => (await ask()) === rcode.nxDomain)
+  assert.equal(await ask(), rcode.nxDomain)
 })
 
 it('fails none of 100 queries a second while the first resolver is silent', async (t) => {
@@ -155,15 +155,16 @@ it('passes a failure on if no resolver knows better', async (t) => {
   assert.equal(await ask(), rcode.refused)
 })
 
-it('limits the open queries of one client, and serves others meanwhile', async (t) => {
+it('at the limit, ends the oldest query of the greediest client, and none of any other', async (t) => {
   const { ask, clock } = await withResolvers(t, ['silent'])
   const ended: string[] = []
-  const open = [...Array.from({ length: 513 }, () => 'greedy'), 'modest'].map(async (client) => {
-    await ask(client)
-    ended.push(client)
+  const greedy = Array.from({ length: 1_025 }, (_, at) => `greedy ${at}`)
+  const open = ['modest 0', ...greedy, 'modest 1'].map(async (each) => {
+    await ask(each.split(' ')[0])
+    ended.push(each)
   })
   await clock.advance(3_999)
-  assert.deepEqual(ended, ['greedy'])
+  assert.deepEqual(ended, greedy.slice(0, 3))
   await clock.advance(1)
   await Promise.all(open)
 })

@@ -1,12 +1,12 @@
 /** Listens for DNS queries on one IP address, over UDP and TCP. */
 
-import { createSocket, type RemoteInfo } from 'node:dgram'
+import { type BindOptions, createSocket, type RemoteInfo } from 'node:dgram'
 import { once } from 'node:events'
-import { createServer, type Socket } from 'node:net'
+import { createServer, type ListenOptions, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import type { Address } from '../../core/ip/address.ts'
-import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
-import { PerClientConcurrencyLimiter } from './per-client-concurrency-limiter.ts'
+import type { Family } from '../../../core/ip/address.ts'
+import { type DnsTransport, frameForTcp, readTcpMessages } from '../message.ts'
+import { FairLimit } from './fair-limit.ts'
 
 export interface DnsResponder {
   isClientAllowed(client: string): boolean | Promise<boolean>
@@ -34,28 +34,38 @@ const maxQueuedResponses = 1_024
 const maxPipelinedQueries = 16
 
 export interface DnsListener {
-  /**
-   * Sends a datagram to the listener itself. An nftables rule watches for these datagrams, to detect whether the agent
-   * is alive.
-   */
-  sendHeartbeat(): void
+  /** True while no query is under way. */
+  readonly isIdle: boolean
   close(): void
 }
 
-/** Listens for DNS queries on UDP and TCP. Rejects if either socket cannot be bound. */
+export interface Sockets {
+  readonly family: Family
+  readonly udp: BindOptions
+  readonly tcp: ListenOptions | { readonly fd: number }
+}
+
+/** Rejects if either socket cannot be bound. */
 export async function listenForDns(
-  { family, text: host }: Address,
-  port: number,
+  sockets: Sockets,
   responder: DnsResponder,
 ): Promise<DnsListener> {
+  const { family } = sockets
   const udp = createSocket({
     type: `udp${family}`,
+    reusePort: true,
     // Skip the default address lookup, which would delay each response by one turn of the event loop.
     lookup: (address, _, found) => found(null, address, family),
   })
+  let lateResponses = 0
   const queuedQueries: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
   const send = (response: Buffer | undefined, to: RemoteInfo): void => {
     if (response && isOpen) udp.send(response, to.port, to.address)
+  }
+  const sendLate = async (response: Promise<Buffer | undefined>, to: RemoteInfo) => {
+    lateResponses += 1
+    send(await response, to)
+    lateResponses -= 1
   }
   // Answers the queued UDP queries as a batch; one turn of the event loop delivers up to 32. Computing all responses
   // before sending any keeps the CPU caches warm.
@@ -65,7 +75,7 @@ export async function listenForDns(
       .filter(() => isOpen)
       .map(({ query, from }) => ({ from, response: responder.respond(query, from.address, 'udp') }))
     for (const { from, response } of all) {
-      if (response instanceof Promise) void response.then((late) => send(late, from))
+      if (response instanceof Promise) void sendLate(response, from)
       else send(response, from)
     }
   }
@@ -75,41 +85,37 @@ export async function listenForDns(
     answerAll()
   }
   udp.on('message', (query, from) => {
-    const isHeartbeat = query.length === 0
-    if (isHeartbeat || from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
+    if (from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
     queuedQueries.push({ query, from })
     queriesThisTurn += 1
     if (queriesThisTurn === 1) setImmediate(endTurn)
     if (queriesThisTurn <= immediateAnswersMax) answerAll()
   })
-  const connections = new Set<Socket>()
-  const limiter = new PerClientConcurrencyLimiter({ each: 32, all: 256 })
+  const connections = new FairLimit(256)
   const tcp = createServer({ allowHalfOpen: true, noDelay: true }, async (socket) => {
     const client = socket.remoteAddress ?? ''
-    connections.add(socket)
-    socket.on('error', ignoreError).setTimeout(tcpIdleTimeoutMs, () => socket.destroy())
-    await limiter.tryRun(client, () =>
+    const end = () => void socket.destroy()
+    socket.on('error', ignoreError).setTimeout(tcpIdleTimeoutMs, end)
+    await connections.run(client, end, () =>
       serveConnection(socket, client, responder).catch(ignoreError),
     )
-    socket.destroy()
-    connections.delete(socket)
+    end()
   })
   let isOpen = true
-  const close = () => {
-    isOpen = false
-    udp.close()
-    tcp.close()
-    for (const socket of connections) socket.destroy()
-  }
-  try {
-    const bound = once(udp.on('error', ignoreError), 'listening')
-    udp.bind(port, host)
-    await bound
-    await once(tcp.on('error', ignoreError).listen(port, host), 'listening')
-    return { close, sendHeartbeat: () => udp.send('', port, host, ignoreError) }
-  } catch (thrown) {
-    close()
-    throw thrown
+  const bound = [udp, tcp].map((each) => once(each, 'listening'))
+  udp.bind(sockets.udp)
+  tcp.listen(sockets.tcp)
+  await Promise.all(bound)
+  for (const each of [udp, tcp]) each.on('error', ignoreError)
+  return {
+    get isIdle() {
+      return queuedQueries.length + lateResponses === 0 && connections.isIdle
+    },
+    close() {
+      isOpen = false
+      udp.close()
+      tcp.close()
+    },
   }
 }
 

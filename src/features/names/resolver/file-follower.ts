@@ -1,0 +1,44 @@
+/** Loads the agent's files into the directory, and again whenever one changes. */
+
+import { readdirSync, readFileSync, watch } from 'node:fs'
+import { errorCodeOf } from '../../../ports/errors.ts'
+import type { Directory } from '../core/directory.ts'
+import { fileNamePattern, hostFilePrefix } from '../core/files.ts'
+
+/** When a tenth of a large cluster fails, queries get their turn between slices of this length. */
+const sliceMs = 1
+
+/** The files are in the working directory, because the user of this process may not be able to enter its parents. */
+export function followFiles(directory: Directory, onChange: () => void): void {
+  const waiting = new Set<string>()
+  const load = (file: string) => directory.load(file, readOrEmpty(file))
+  const loadSlice = (): void => {
+    const until = performance.now() + sliceMs
+    for (const file of waiting) {
+      if (performance.now() > until) return void setImmediate(loadSlice)
+      waiting.delete(file)
+      load(file)
+    }
+  }
+  watch('.', (_, file) => {
+    if (!file || !fileNamePattern.test(file)) return
+    if (file.startsWith(hostFilePrefix)) {
+      const isIdle = waiting.size === 0
+      waiting.add(file)
+      return isIdle ? loadSlice() : undefined
+    }
+    load(file)
+    onChange()
+  })
+  for (const file of readdirSync('.')) if (fileNamePattern.test(file)) load(file)
+  onChange()
+}
+
+function readOrEmpty(file: string): string {
+  try {
+    return readFileSync(file, 'utf8')
+  } catch (thrown) {
+    if (errorCodeOf(thrown) === 'ENOENT') return ''
+    throw thrown
+  }
+}
