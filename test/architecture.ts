@@ -175,7 +175,7 @@ const projectImportRules: readonly ImportRule[] = [
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
-      '^src/adapters/host/(mtu|probe|atomic-file|own-files)[.]ts$',
+      '^src/adapters/host/(mtu|probe|atomic-file|own-files|run-files)[.]ts$',
       '^src/adapters/firewall/(frontends/[\\w-]+|config-files|iptables-variants|iptables-chains|nft|own-tables|program|leftovers|refusals|survey|firewall|forward-policy/(forwarding-change|unused-forwarding)|evaluate-chains)[.]ts$',
       '^src/adapters/store/(identity|state-files|store)[.]ts$',
     ],

@@ -81,6 +81,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/compose/runtimes/second-day.test.ts', 11],
   ['test/features/fast-path+policy+services/e2e/pods.test.ts', 11],
   ['test/features/image/runtimes/other-tools.test.ts', 11],
+  ['test/features/compose/runtimes/names.test.ts', 7],
   ['test/e2e/underlays.test.ts', 12],
   ['test/features/compose/runtimes/sequences.test.ts', 12],
   ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],

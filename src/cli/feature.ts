@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander'
 import type { FeatureWithNftTables } from '../adapters/firewall/own-tables.ts'
-import type { RunFiles } from '../adapters/host/own-files.ts'
+import type { RunFiles } from '../adapters/host/run-files.ts'
 import type { ApiClient } from '../api/client.ts'
 import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { Config } from '../config/derived.ts'

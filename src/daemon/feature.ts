@@ -1,7 +1,7 @@
 /** The hooks through which a feature extends the daemon, and the loading of enabled features. */
 
 import { type FeatureWithNftTables, listOwnNftTables } from '../adapters/firewall/own-tables.ts'
-import type { RunFiles } from '../adapters/host/own-files.ts'
+import type { RunFiles } from '../adapters/host/run-files.ts'
 import type { FeatureApi } from '../api/feature.ts'
 import type { FeatureWithModules } from '../cli/doctor/check.ts'
 import type { Config } from '../config/derived.ts'

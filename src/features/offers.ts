@@ -56,7 +56,8 @@ declare module '../core/vocabulary/event.ts' {
 
 declare module '../core/vocabulary/effect.ts' {
   interface FeatureEffects {
-    offers: { readonly type: 'services-changed' }
+    /** The resolver's files may be outdated: those of this host, that of another node, or any. */
+    offers: { readonly type: 'names-changed'; readonly node: NodeId | 'everyone' }
   }
 }
 
@@ -151,17 +152,22 @@ export interface DockerContainer {
 /** A container without declared networks, one with some, or one whose networks are internal. */
 export type ContainerKind = 'plain' | 'member' | 'internal'
 
+export interface SupersededCopy {
+  readonly node: NodeId
+  readonly project: string
+  readonly service: string
+}
+
 /** The networks that Compose files give their containers. */
 export interface DeclaredNetworksView {
   /** Docker describes a container only after its start. This is the strictest kind that it may turn out to be. */
   expectedKindOf(lease: Pick<Lease, 'mac'>): ContainerKind
   /** True for a container that must get no callers, because a copy on another host has replaced it and its data. */
-  isSuperseded(address: Address): boolean
-  /** Changes whenever `isSuperseded` changes for a service of this host. */
-  readonly supersededHere: string
+  isSuperseded(lease: Lease): boolean
   /** This node's list of the name `composeListName`. */
   readonly ownList: PagedList
-  readonly nodesWithSupersededCopies: readonly NodeId[]
+  /** The superseded copies of all hosts. A change makes a new array. */
+  readonly superseded: readonly SupersededCopy[]
   /** The names in the files of this host's projects: each service, and the `nameWord` of each other name. */
   readonly projectNames: readonly (readonly [project: string, words: readonly string[]])[]
 }
@@ -188,7 +194,7 @@ export interface ServicesView {
    */
   addressesOf(name: string): readonly Address[]
   /** Lists one service for each DNS name. Undefined while the services are being loaded or evaluated. */
-  dnsEntries(): readonly ServiceDnsEntry[] | undefined
+  readonly dnsEntries: () => readonly ServiceDnsEntry[] | undefined
   all(): Iterable<ServiceView>
 }
 

@@ -1,8 +1,7 @@
-/** Tells starling's files from those of others. */
+/** Tells whether a file is still as starling wrote it. */
 
 import { hash } from 'node:crypto'
-import { lstatSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { lstatSync, readFileSync } from 'node:fs'
 
 /** A link is never starling's, even if it leads to the same contents. */
 export const isFileAsWritten = ({ path, sha256 }: Record<'path' | 'sha256', string>): boolean =>
@@ -21,19 +20,3 @@ export function wasEditedInPlace(path: string): boolean {
 }
 
 export const writeDurationMsMax = 1_000
-
-export interface RunFiles {
-  readonly directory: string
-  /** Matches the names of our files. */
-  readonly pattern: RegExp
-}
-
-export const listRunFiles = ({ directory, pattern }: RunFiles): string[] =>
-  lstatSync(directory, { throwIfNoEntry: false })?.isDirectory()
-    ? readdirSync(directory).filter((name) => pattern.test(name))
-    : []
-
-/** The directory stays, because a container may have mounted it. */
-export function removeRunFiles(files: RunFiles): void {
-  for (const name of listRunFiles(files)) rmSync(join(files.directory, name), { force: true })
-}

@@ -6,7 +6,7 @@
 import { dirname } from 'node:path'
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
-import { removeRunFiles } from '../../adapters/host/own-files.ts'
+import { removeRunFiles } from '../../adapters/host/run-files.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { isStarlingBridgeName, tunnelDeviceName } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/format-list.ts'

@@ -64,10 +64,6 @@ export const fixedMacOf = (declaration: NetworkDeclaration | undefined): string 
 export const spanningNetworksOf = ({ networks }: NetworkDeclaration): DeclaredNetwork[] =>
   networks.filter(({ isLocal }) => !isLocal)
 
-/** Returns the local networks whose names a container on another host may take first, through an earlier network. */
-export const outrankedNetworksOf = ({ networks }: NetworkDeclaration): DeclaredNetwork[] =>
-  networks.slice(networks.findIndex(({ isLocal }) => !isLocal)).filter(({ isLocal }) => isLocal)
-
 export const isInternalOnly = ({ networks }: NetworkDeclaration): boolean =>
   networks.every(({ isInternal }) => isInternal)
 

@@ -5,6 +5,7 @@
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
+import { HashMultimap } from './hash-multimap.ts'
 import { changedPageIndexes, containerListLimits, emptyPagedList, type PagedList } from './pages.ts'
 
 /**
@@ -18,9 +19,6 @@ export interface IndexedPage {
   readonly text: string
 }
 
-/** The index is sharded, because resizing a map blocks the agent for a time proportional to the map's size. */
-const shardCount = 64
-
 export class InvertedIndex {
   readonly #wordsIn: (page: string) => readonly string[]
   readonly #slots = new Map<NodeId, number>()
@@ -30,7 +28,7 @@ export class InvertedIndex {
    * Keyed by the word's hash rather than by the word. In V8 a substring references its parent string, so using words
    * as keys would keep outdated pages in memory.
    */
-  readonly #shards: Map<number, PageId | PageId[]>[] = []
+  readonly #pagesByHash = new HashMultimap()
 
   constructor(wordsIn: (page: string) => readonly string[]) {
     this.#wordsIn = wordsIn
@@ -59,8 +57,8 @@ export class InvertedIndex {
       const pageId = slot * containerListLimits.pages + index
       const old = this.#hashesIn(before.pages[index] ?? '')
       for (const hash of this.#hashesIn(after.pages[index] ?? ''))
-        if (!old.delete(hash)) this.#add(hash, pageId)
-      for (const hash of old) this.#remove(hash, pageId)
+        if (!old.delete(hash)) this.#pagesByHash.add(hash, pageId)
+      for (const hash of old) this.#pagesByHash.delete(hash, pageId)
       return pageId
     })
   }
@@ -70,9 +68,7 @@ export class InvertedIndex {
    * rare false positives.
    */
   pagesContaining(word: string): readonly PageId[] {
-    const hash = hashOf(word)
-    const found = this.#shardOf(hash).get(hash) ?? []
-    return typeof found === 'number' ? [found] : found
+    return this.#pagesByHash.get(fnv1a(word))
   }
 
   pageIdsOfNode(node: NodeId): PageId[] {
@@ -91,29 +87,6 @@ export class InvertedIndex {
   }
 
   #hashesIn(page: string): Set<number> {
-    return new Set(page === '' ? [] : this.#wordsIn(page).map(hashOf))
-  }
-
-  #shardOf(hash: number): Map<number, PageId | PageId[]> {
-    const shard = this.#shards[(hash >>> 0) % shardCount] ?? new Map()
-    this.#shards[(hash >>> 0) % shardCount] = shard
-    return shard
-  }
-
-  #add(hash: number, pageId: PageId): void {
-    const shard = this.#shardOf(hash)
-    const found = shard.get(hash)
-    if (typeof found === 'object') found.push(pageId)
-    else shard.set(hash, found === undefined ? pageId : [found, pageId])
-  }
-
-  #remove(hash: number, pageId: PageId): void {
-    const shard = this.#shardOf(hash)
-    const found = shard.get(hash)
-    if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(pageId), 1)
-    else shard.delete(hash)
+    return new Set(page === '' ? [] : this.#wordsIn(page).map((word) => fnv1a(word) | 0))
   }
 }
-
-/** A 31-bit hash, which V8 stores unboxed. */
-const hashOf = (word: string): number => fnv1a(word) >> 1

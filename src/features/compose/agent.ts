@@ -1,12 +1,12 @@
 /** Connects the Compose feature's core to Docker and to the state directory. */
 
 import { join, relative } from 'node:path'
-import { declarationOf, fixedMacOf } from '../../core/addresses/declared-networks.ts'
+import { fixedMacOf } from '../../core/addresses/declared-networks.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
-import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { resolvConfMigration } from '../../migrations/compose-resolv-conf.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { SerialQueue } from '../../ports/serial-queue.ts'
 import { type DockerClient, ignoreNotFound } from '../docker/docker-client.ts'
@@ -22,7 +22,7 @@ import {
   listedDeclarationOf,
   mountedNamesOf,
 } from './list-containers.ts'
-import { MountedFiles, mountedFileName } from './mounted-files.ts'
+import { MountedFiles } from './mounted-files.ts'
 import { type DeclaredContainer, ProjectStore } from './project-store.ts'
 import { Reservations } from './reservations.ts'
 
@@ -99,18 +99,8 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   })
   const reservations: Reservations = new Reservations(clock, tellCore)
   await store.load()
-  await files
-    .load((name) => {
-      const [claim] = agentControl.view().own.claims
-      const owner = store.containers.find((each) =>
-        name.startsWith(mountedFileName({ ...each, kind: '' })),
-      )
-      const declaration = owner && declarationOf(workloadOf(owner))
-      const needsDocker =
-        declaration?.hasOwnDns || declaration?.networks.some((each) => each.isLocal)
-      return claim && declaration && !needsDocker ? gatewayOf(claim.prefix).text : undefined
-    })
-    .catch(warn)
+  const [claim] = agentControl.view().own.claims
+  await files.load(resolvConfMigration(store.containers, claim?.prefix)).catch(warn)
   if (store.projects.length + store.containers.length > 0 || store.expected !== 'plain') tellCore()
   const updateOwnName = ({ mac }: Lease) => writes.run(() => files.updateOwnName(mac)).catch(warn)
   const servicesElsewhere = (project: string): string[] =>

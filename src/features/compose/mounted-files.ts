@@ -3,7 +3,6 @@
 import { chmod, chown, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
-import { migrateResolvConf } from '../../migrations/compose-resolv-conf.ts'
 import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
 import type { MountedFileInfo } from './proto/starling.ts'
@@ -27,12 +26,11 @@ export class MountedFiles {
     this.#addressesOf = addressesOf
   }
 
-  /** `nameserverFor` gets a file's name. */
-  async load(nameserverFor: (name: string) => string | undefined): Promise<void> {
+  async load(migrateResolvConf: (name: string, text: string) => string | undefined): Promise<void> {
     for (const path of await this.#find('compose-', /\.hosts$/))
       await edit(path, (text) => void this.#macByPath.set(path, macInHostsFile(text)))
     for (const path of await this.#find('compose-', /\.resolv$/))
-      await edit(path, (text) => migrateResolvConf(text, nameserverFor(basename(path))))
+      await edit(path, (text) => migrateResolvConf(basename(path), text))
   }
 
   async write(project: string, files: readonly MountedFileInfo[]): Promise<void> {

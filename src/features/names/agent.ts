@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { removeRunFiles } from '../../adapters/host/own-files.ts'
+import * as runFiles from '../../adapters/host/run-files.ts'
 import { declarationOf } from '../../core/addresses/declared-networks.ts'
 import {
   clusterDomain,
@@ -18,13 +18,11 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { FlowTraceHook } from '../../ports/host-inspector.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
+import { resolvConfPath } from '../../wire/files/resolv-conf.ts'
 import type { DockerContainer } from '../offers.ts'
-import { fileNames } from './core/files.ts'
 import { type DnsSettings, resolverFilesOf } from './feature.ts'
-import { openFileStore } from './file-store.ts'
 import { FileWriter } from './file-writer.ts'
 import { HostResolvers } from './host-resolvers.ts'
-import { resolvConfPath } from './resolv-conf.ts'
 import { ResolverWatch } from './resolver-watch.ts'
 
 const refreshIntervalMs = 1_000
@@ -39,41 +37,48 @@ export async function start(
   const { nameSources: names } = view
   if (!names) return undefined
   const files = resolverFilesOf(config)
-  const { directory } = files
+  const report = createProblemReporter(reportProblem, {
+    code: 'dns-failed',
+    subject: files.directory,
+  })
   const isConfigured = config.dnsResolver.length > 0
   const resolvers = new HostResolvers(
     isConfigured ? config.dnsResolver.filter((each) => each !== 'none') : undefined,
   )
-  const watch = new ResolverWatch(context, directory)
+  const watch = new ResolverWatch(context, files.directory)
   const reportUpstream = createProblemReporter(reportProblem, {
     code: 'dns-no-resolver',
     subject: isConfigured ? 'dnsResolver' : resolvConfPath,
   })
-  const writer = new FileWriter({
-    clock,
-    view,
-    names,
-    docker,
-    store: openFileStore(files),
-    allowFrom: config.firewall?.allowFrom ?? [],
-    settings: () => ({
-      resolver: watch.id,
-      upstream: resolvers.upstream,
-      searchDomains: resolvers.searchDomains,
-      pools: config.pools.map(({ prefix, subnetLength }) => [prefix.family, subnetLength]),
-    }),
-    report: createProblemReporter(reportProblem, { code: 'dns-outdated', subject: directory }),
-  })
+  const createWriter = () =>
+    new FileWriter({
+      clock,
+      view,
+      names,
+      docker,
+      report,
+      present: runFiles.listRunFiles(files),
+      write: (name, text) => runFiles.writeRunFile(files, name, text),
+      settings: () =>
+        watch.id === undefined
+          ? undefined
+          : {
+              resolver: watch.id,
+              upstream: resolvers.upstream,
+              searchDomains: resolvers.searchDomains,
+            },
+    })
+  let writer = createWriter()
   let described: readonly DockerContainer[] | undefined
-
   const refresh = coalesceRuns(async () => {
     const gateways = names.subnets.map(gatewayOf)
-    const own = [...clusterNameservers, ...gateways.map(({ text }) => text)]
-    await resolvers.refresh(({ text }) => own.includes(text))
-    watch.setGateways(families.flatMap((v) => gateways.find(({ family }) => family === v) ?? []))
+    await resolvers.refresh([...clusterNameservers, ...gateways.map(({ text }) => text)])
     if (gateways.length === 0) return
-    if (existsSync(join(directory, fileNames.self))) writer.update()
-    else writer.rewriteAll()
+    // Somebody has removed the files.
+    if (watch.id !== undefined && !existsSync(join(files.directory, 'self.json')))
+      writer = createWriter()
+    watch.setGateways(families.flatMap((v) => gateways.find(({ family }) => family === v) ?? []))
+    writer.update()
     await watch.check()
     reportUpstream(watch.status && resolvers.explainFailure(watch.status.down))
     if (docker?.containers === described) return
@@ -83,10 +88,8 @@ export async function start(
   const unsubscribe = context.effects.subscribe({
     'bridge-configured': () => void refresh(),
     'names-changed': ({ node }) => writer.update(node),
-    'services-changed': () => writer.update(),
   })
-  docker?.subscribe(writer.update)
-  await resolvers.refresh(() => false)
+  docker?.subscribe(() => writer.update())
   const refreshLoop = runRepeatedly(clock, () => refresh().then(() => refreshIntervalMs))
   offers.dns = {
     settingsFor(leases) {
@@ -103,7 +106,7 @@ export async function start(
       writer.close()
       await refreshLoop.stop()
       // The resolver ends with its files.
-      if (view.phase === 'left') removeRunFiles(files)
+      if (view.phase === 'left') runFiles.removeRunFiles(files)
     },
   }
 }

@@ -1,11 +1,6 @@
 /** Defines the diagnostic codes and messages for container DNS. */
 
-import {
-  defineProblem,
-  errorMessage,
-  type ReportedProblemFields,
-  warningMessage,
-} from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 import { commandsOr, type FirewallCommands } from '../../core/codes/host.ts'
 import { formatCountedNoun } from '../../core/text/format-list.ts'
 
@@ -18,26 +13,18 @@ declare module '../../core/vocabulary/note.ts' {
 export const dnsMessages = {
   'dns-failed': defineProblem<ReportedProblemFields>({
     meaning:
-      'The resolver does not run, or another program has its port. Routing goes on, but containers cannot look up names.',
+      'The resolver does not run, another program has its port, or the agent cannot write its files. Routing goes on, but containers cannot look up names.',
     examples: [{ subject: 'port 7853', reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)' }],
     describe: ({ subject, reason }) =>
       warningMessage(
-        `containers cannot look up names on ${subject}: ${reason}`,
+        `containers cannot look up names (${subject}): ${reason}`,
         reason.startsWith('cannot listen')
           ? 'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false'
-          : 'run starling up, which starts it; its log is that of starling-resolver',
+          : 'check that /run has room, and run starling up, which starts the resolver',
       ),
     check:
       '`ss -tulpn sport 7853`; `journalctl -u starling-resolver` or `docker logs starling-resolver`',
     fix: 'Run `starling up`. If the port was taken, free it first, and restart the containers that started meanwhile.',
-  }),
-  'dns-outdated': defineProblem<ReportedProblemFields>({
-    meaning:
-      'The agent cannot write the files from which the resolver answers, so its answers go stale.',
-    examples: [{ subject: '/run/starling/names', reason: 'ENOSPC: no space left on device' }],
-    describe: ({ subject, reason }) =>
-      errorMessage(`cannot write the names to ${subject}: ${reason}`, 'make room there'),
-    check: '`df /run`',
   }),
   /** `subject` is where the resolvers are configured: resolv.conf or the `dnsResolver` setting. */
   'dns-no-resolver': defineProblem<ReportedProblemFields>({

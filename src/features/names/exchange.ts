@@ -3,16 +3,7 @@
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
-import {
-  type DnsTransport,
-  dnsHeaderLength,
-  frameForTcp,
-  isQuery,
-  questionEndOffset,
-  rcode,
-  rcodeOf,
-  readTcpMessages,
-} from './message.ts'
+import * as dns from './message.ts'
 
 export interface DnsExchange {
   /** The response, with the original query's id restored. Undefined after a failure or `close`. */
@@ -25,7 +16,11 @@ interface Server {
   readonly port: number
 }
 
-export function sendQuery(original: Buffer, server: Server, transport: DnsTransport): DnsExchange {
+export function sendQuery(
+  original: Buffer,
+  server: Server,
+  transport: dns.DnsTransport,
+): DnsExchange {
   const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
   // Give the DNS query a random id, because the id that the client chose may be easy to guess (RFC 5452, 9.2).
   const query = Buffer.from(original)
@@ -46,18 +41,24 @@ export function sendQuery(original: Buffer, server: Server, transport: DnsTransp
 }
 
 function isResponseTo(query: Buffer, response: Buffer): boolean {
-  if (response.length < dnsHeaderLength || isQuery(response)) return false
+  if (response.length < dns.dnsHeaderLength || dns.isQuery(response)) return false
   if (response.readUInt16BE(0) !== query.readUInt16BE(0)) return false
   // Accept a response without a question section only if it is an error. A server may omit the question if it did not
   // understand the query.
   if (response.readUInt16BE(4) === 0)
-    return rcodeOf(response) !== rcode.noError && rcodeOf(response) !== rcode.nxDomain
+    return (
+      dns.rcodeOf(response) !== dns.rcode.noError && dns.rcodeOf(response) !== dns.rcode.nxDomain
+    )
   return normalizedQuestion(response) === normalizedQuestion(query)
 }
 
 /** Returns the question section for comparison. Only the name is lower-cased, because the type and class are binary. */
 function normalizedQuestion(message: Buffer): string {
-  const question = message.toString('latin1', dnsHeaderLength, questionEndOffset(message) ?? 0)
+  const question = message.toString(
+    'latin1',
+    dns.dnsHeaderLength,
+    dns.questionEndOffset(message) ?? 0,
+  )
   return question.slice(0, -4).toLowerCase() + question.slice(-4)
 }
 
@@ -87,9 +88,9 @@ function sendOverUdp({ host, port, query, receive, fail }: OutgoingQuery): () =>
 
 function sendOverTcp({ host, port, query, receive, fail }: OutgoingQuery): () => void {
   const socket = connect({ host, port })
-  socket.write(frameForTcp(query))
+  socket.write(dns.frameForTcp(query))
   const read = async () => {
-    for await (const response of readTcpMessages(socket)) receive(response)
+    for await (const response of dns.readTcpMessages(socket)) receive(response)
   }
   read().then(fail, fail)
   return () => socket.destroy()

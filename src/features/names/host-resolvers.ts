@@ -5,9 +5,9 @@ import { isIP } from 'node:net'
 import { readLinkNames } from '../../api/link-names.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { hostPath } from '../../ports/host-path.ts'
+import * as file from '../../wire/files/resolv-conf.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { Upstream } from './core/files.ts'
-import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 
 /** As in the C library. */
 const resolversMax = 3
@@ -16,8 +16,8 @@ const defaultResolver = '127.0.0.1'
 export class HostResolvers {
   upstream: Upstream = { servers: [] }
   readonly #configured: readonly string[] | undefined
-  readonly #read: () => Promise<ResolvConf | undefined>
-  #resolvConf: ResolvConf = { nameservers: [], search: [], options: {} }
+  readonly #read: () => Promise<file.ResolvConf | undefined>
+  #resolvConf: file.ResolvConf = { nameservers: [], search: [], options: [] }
 
   /** `configured` takes the place of the servers and options in resolv.conf. */
   constructor(configured: readonly Address[] | undefined, read = readResolvConf) {
@@ -30,13 +30,14 @@ export class HostResolvers {
   }
 
   /** The file may list our own addresses, so that the host can resolve container names. */
-  async refresh(isOwn: (address: Address) => boolean): Promise<void> {
+  async refresh(own: readonly string[]): Promise<void> {
     // The file is briefly missing while some programs replace it.
     this.#resolvConf = (await this.#read()) ?? this.#resolvConf
     const listed = this.#configured ?? (this.#inFile.length > 0 ? this.#inFile : [defaultResolver])
-    const others = listed.filter((text) => ![parseAddress(text) ?? []].flat().some(isOwn))
+    const others = listed.filter((text) => !own.includes(parseAddress(text)?.text ?? ''))
     const servers = await Promise.all(others.map(withZoneName))
-    this.upstream = { servers, ...(!this.#configured && this.#resolvConf.options) }
+    const options = file.parseResolverOptions(this.#resolvConf.options)
+    this.upstream = { servers, ...(!this.#configured && options) }
   }
 
   /** Says why outside names fail while the servers in `down` do not answer. */
@@ -65,10 +66,10 @@ async function withZoneName(text: string): Promise<string> {
 }
 
 /** A container's copy of the file goes stale. It is used only if the host's file links to where the agent cannot see. */
-const readResolvConf = (): Promise<ResolvConf | undefined> =>
-  readFile(hostPath(resolvConfPath))
-    .catch(() => readFile(resolvConfPath))
+const readResolvConf = (): Promise<file.ResolvConf | undefined> =>
+  readFile(hostPath(file.resolvConfPath))
+    .catch(() => readFile(file.resolvConfPath))
     .then(
-      (bytes) => parseResolvConf(decodeText(bytes)),
+      (bytes) => file.parseResolvConf(decodeText(bytes)),
       () => undefined,
     )

@@ -38,7 +38,7 @@ const silentMsMax = 5_000
 
 export class ResolverWatch {
   /** Identifies the resolver that should run: by its program's version, and its addresses. */
-  id = ''
+  id: string | undefined
   status: ResolverStatus | undefined
   /** True while another program has the port. */
   isBlocked = false
@@ -47,7 +47,7 @@ export class ResolverWatch {
   readonly #report: (reason: string | undefined) => void
   #gateways: readonly Address[] = []
   #answeredAt: number | undefined
-  #startedId = ''
+  #startedId: string | undefined
 
   constructor(context: DaemonContext, directory: string) {
     this.#context = context
@@ -61,7 +61,7 @@ export class ResolverWatch {
     const texts = gateways.map(({ text }) => text).join()
     if (texts === this.#gateways.map(({ text }) => text).join()) return
     this.#gateways = gateways
-    if (!isResolverManaged) this.id = `${statSync(program).mtimeMs} ${texts}`
+    this.id = isResolverManaged ? '' : `${statSync(program).mtimeMs} ${texts}`
     this.#announceListeners()
   }
 

@@ -41,20 +41,16 @@ export class FilesInMemory {
       names: view.nameSources ?? assert.fail(),
       docker: this.#docker,
       clock: { now: () => this.#now, schedule: () => assert.fail('every run ends at once') },
-      store: {
-        list: () => [...this.files.keys()],
-        write: (file, text) => {
-          if (text) this.files.set(file, text)
-          else this.files.delete(file)
-          this.directory.load(file, text)
-        },
+      present: [...this.files.keys()],
+      write: (file, text) => {
+        if (text) this.files.set(file, text)
+        else this.files.delete(file)
+        this.directory.load(file, text)
       },
-      allowFrom: [],
       settings: () => ({
         resolver: '',
         upstream: { servers: ['192.0.2.53'] },
         searchDomains: ['lan'],
-        pools: view.own.pools.map(({ prefix, subnetLength }) => [prefix.family, subnetLength]),
       }),
       report: assert.ifError,
     })
@@ -70,8 +66,10 @@ export function lookUp(
   const files = new FilesInMemory(host)
   files.update()
   const { directory } = files
-  const known = directory.askerAt(from) ?? assert.fail(`${from} is refused`)
-  const found = answer({ directory, asker: domain ? { ...known, domain } : known, turn }, name, 'A')
+  const containers = [{ addresses: [from], domain }]
+  if (domain) directory.load('self.json', JSON.stringify({ ...directory.self, containers }))
+  const asker = directory.askerAt(from) ?? assert.fail(`${from} is refused`)
+  const found = answer({ directory, asker, turn }, name, 'A')
   if (found.kind === 'addresses') return found.addresses.toSorted()
   return found.kind === 'pointer' ? found.name : found.kind
 }

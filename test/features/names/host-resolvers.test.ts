@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { parseAddressOrThrow } from '../../../simulations/parse-or-throw.ts'
 import { HostResolvers } from '../../../src/features/names/host-resolvers.ts'
-import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
+import { parseResolvConf } from '../../../src/wire/files/resolv-conf.ts'
 
 const gateway = '172.16.0.1'
 
 async function follow(text: string, setting?: readonly string[]): Promise<HostResolvers> {
   const read = async () => parseResolvConf(text)
   const resolvers = new HostResolvers(setting?.map(parseAddressOrThrow), read)
-  await resolvers.refresh((address) => address.text === gateway)
+  await resolvers.refresh([gateway])
   return resolvers
 }
 

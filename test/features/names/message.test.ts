@@ -1,4 +1,4 @@
-/** Compares the short way of reading a query with the library's. */
+/** Compares our way of reading a query with the library's way of writing it. */
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
@@ -25,7 +25,10 @@ it('reads every query as the library wrote it', () => {
         packet.encode({ questions: [asked], additionals: opt ? [record as Answer] : [] }),
       )
       assert.ok(!Buffer.isBuffer(query))
-      assert.deepEqual([query.question, query.edns], [{ ...asked }, opt && { ...opt }])
+      assert.deepEqual(
+        [query.name || '.', query.type, query.isInternetClass, query.edns],
+        [asked.name, asked.type, asked.class === 'IN', opt && { ...opt }],
+      )
     }),
     { numRuns: 1_000 },
   )

@@ -112,8 +112,11 @@ export function createDnsResponderFixture(
     files,
     forwarded,
     /** Makes the DNS responder behave as if the agent had just started and not yet synchronised with its peers. */
-    startJoining: () =>
-      Object.defineProperty(host.agent.view().nameSources, 'isInSync', { value: false }),
+    startJoining() {
+      Object.defineProperty(host.agent.view().nameSources, 'isInSync', { value: false })
+      files.files.clear()
+      files.restartWriter()
+    },
     cluster,
     host,
   }

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { CommandError } from '../../../cli/session.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import { asStrings, type JsonObject, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
+import { parseResolvConf, resolvConfPath } from '../../../wire/files/resolv-conf.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import { createDockerClient, type DockerClient } from '../../docker/docker-client.ts'
 import { daemonJsonPath } from '../../docker/dockerd.ts'
@@ -144,13 +145,10 @@ export function chosenNamesOf(container: ListedContainer): string[] {
 }
 
 async function readDefaultResolver(daemon: JsonObject): Promise<HostFacts['resolver']> {
-  const file = await readOrEmpty('/etc/resolv.conf')
-  const linesOf = (pattern: RegExp) =>
-    Array.from(file.matchAll(pattern), ([, words]) => words?.match(/\S+/g) ?? [])
+  const { search, options } = parseResolvConf(await readOrEmpty(resolvConfPath))
   return {
     dns: asStrings(daemon.dns) ?? [],
-    dns_search:
-      asStrings(daemon['dns-search']) ?? linesOf(/^(?:search|domain)([^#;\n]*)/gm).at(-1) ?? [],
-    dns_opt: asStrings(daemon['dns-opts']) ?? linesOf(/^options([^#;\n]*)/gm).flat(),
+    dns_search: asStrings(daemon['dns-search']) ?? search,
+    dns_opt: asStrings(daemon['dns-opts']) ?? options,
   }
 }

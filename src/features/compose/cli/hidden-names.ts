@@ -10,81 +10,65 @@ import { hasFlag } from './arguments.ts'
 import { chosenNamesOf } from './docker-host.ts'
 import type { Findings } from './findings.ts'
 import { formatCommand } from './notice.ts'
+import { newInFile } from './selection.ts'
 
-type Risk = Record<'cause' | 'fix', string>
-
-export const findHiddenNames = async (found: Findings, selected: readonly string[]) =>
-  (await Promise.all([...hidingNames(found, selected), ...hiddenServices(found)])).flat()
-
-/** A new container's name matters to a neighbour that has a service of that name, and to all if it is an outside name. */
-function hidingNames(found: Findings, selected: readonly string[]): Promise<Risk[]>[] {
-  const { plan, docker, agent, invocation } = found
+export async function findHiddenNames(found: Findings, selected: readonly string[]) {
+  const { plan, docker, invocation } = found
+  const risks: Record<'cause' | 'fix', string>[] = []
+  const check = async (name: string, clients: ListedContainer[], holder: string, fix: string) => {
+    const misled = formatShortList(await namesWithoutLink(found, clients, name))
+    const cause = `Docker would answer ${name} with ${holder} for programs that ask 127.0.0.11 in ${misled}`
+    if (misled) risks.push({ cause, fix })
+  }
   const present = docker.containers.flatMap(chosenNamesOf)
-  const members = plan.members.filter(({ name }) => selected.includes(name))
-  return members.flatMap(({ name: service, service: { hostname, container_name }, declaration }) =>
-    [hostname, container_name].map(async (name = '') => {
-      if (!isChosenName(name, plan.project.name) || present.includes(name)) return []
-      const neighbours = docker.neighbours.filter((each) =>
-        isMisled(name, { client: listedDeclarationOf(each), holder: declaration }),
+  for (const { name: service, service: keys, declaration: holder } of plan.members)
+    for (const name of selected.includes(service) ? [keys.hostname, keys.container_name] : []) {
+      if (!name || !isChosenName(name, plan.project.name) || present.includes(name)) continue
+      const strangers = docker.neighbours.filter((each) =>
+        isMisled(name, { client: listedDeclarationOf(each), holder }),
       )
-      const isOutside = neighbours.length > 0 && name.includes('.') && (await mayResolve(name))
-      const misled: ListedContainer[] = []
-      const byProject = Map.groupBy(neighbours, (each) => composeLabelOf(each, 'project') ?? '')
-      for (const [project, all] of byProject) {
-        const isUsed = async () =>
-          (await agent.glance(project, [name])).some((each) => each.service === name)
-        if (isOutside || (project && (await isUsed())))
-          misled.push(...(await unlinked(found, all, name)))
-      }
-      if (misled.length === 0) return []
       const create = formatCommand(invocation, 'create', '--yes', service)
-      return [
-        {
-          cause: `Docker would answer ${name} with ${service} for programs that ask 127.0.0.11 in ${namesOf(misled)}`,
-          fix: `choose another name, or first run ${create} and recreate those with starling compose`,
-        },
-      ]
-    }),
-  )
+      const fix = `choose another name, or first run ${create} and recreate those with starling compose`
+      await check(name, await whoUses(found, strangers, name), service, fix)
+    }
+  // A service that is new in the file may have the name of a stranger that came after the project's containers.
+  const isKept = !hasFlag(invocation.options, 'force-recreate')
+  const fix = `run ${formatCommand(invocation, 'up', '-d', '--force-recreate')}`
+  for (const name of newInFile(found).filter(
+    (each) => isKept && plan.host.foreignNames.includes(each),
+  ))
+    await check(
+      name,
+      docker.containers.filter(listedDeclarationOf),
+      "another project's container",
+      fix,
+    )
+  return risks
 }
 
-/** A service that is new in the file may have the name of a stranger that came after the project's containers. */
-function hiddenServices(found: Findings): Promise<Risk[]>[] {
-  const { plan, docker, survey, invocation } = found
-  const isNew = (name: string) =>
-    survey.knownServices.length > 0 && !survey.knownServices.includes(name)
-  const names = plan.members
-    .map(({ name }) => name)
-    .filter((name) => isNew(name) && plan.host.foreignNames.includes(name))
-  const members = hasFlag(invocation.options, 'force-recreate')
-    ? []
-    : docker.containers.filter(listedDeclarationOf)
-  return names.map(async (name) => {
-    const misled = await unlinked(found, members, name)
-    const cause = `Docker would answer ${name} with another project's container for programs that ask 127.0.0.11 in ${namesOf(misled)}`
-    const fix = `run ${formatCommand(invocation, 'up', '-d', '--force-recreate')}`
-    return misled.length > 0 ? [{ cause, fix }] : []
-  })
+/** A name matters to the projects that have a service of that name, and to all if it is an outside name. */
+async function whoUses({ agent }: Findings, clients: ListedContainer[], name: string) {
+  // A lookup that fails says nothing about the name.
+  const mayBeOutside = () =>
+    new Resolver({ timeout: 1_000, tries: 2 })
+      .resolve4(name)
+      .catch((thrown) => !['ENOTFOUND', 'EBADNAME'].includes(errorCodeOf(thrown)))
+  if (clients.length > 0 && name.includes('.') && (await mayBeOutside())) return clients
+  const users: ListedContainer[] = []
+  for (const [project, all] of Map.groupBy(clients, (each) => composeLabelOf(each, 'project')))
+    if (project && (await agent.glance(project, [name])).some(({ service }) => service === name))
+      users.push(...all)
+  return users
 }
 
-async function unlinked({ docker }: Findings, all: readonly ListedContainer[], name: string) {
+async function namesWithoutLink({ docker }: Findings, clients: ListedContainer[], name: string) {
   const engine = createDockerClient(`unix://${docker.dockerSocket}`)
-  const lacks = await Promise.all(
-    all.map(async ({ Id }) => {
-      const inspected = await ignoreNotFound(engine.call('GET', `/containers/${Id}/json`))
-      const networks = (inspected as ListedContainer | undefined)?.NetworkSettings.Networks
-      return networks && !networks[docker.network]?.Links?.some((each) => each.endsWith(`:${name}`))
-    }),
-  )
-  return all.filter((_, at) => lacks[at])
+  const names: string[] = []
+  for (const { Id, Names } of clients) {
+    const inspected = await ignoreNotFound(engine.call('GET', `/containers/${Id}/json`))
+    const { Links } =
+      (inspected as ListedContainer)?.NetworkSettings.Networks?.[docker.network] ?? {}
+    if (!Links?.some((each) => each.endsWith(`:${name}`))) names.push(Names[0]?.slice(1) ?? '')
+  }
+  return names
 }
-
-/** A lookup that fails says nothing about the name. */
-const mayResolve = (name: string): Promise<boolean> =>
-  new Resolver({ timeout: 1_000, tries: 2 }).resolve4(name).then(
-    () => true,
-    (thrown) => !['ENOTFOUND', 'EBADNAME'].includes(errorCodeOf(thrown)),
-  )
-
-const namesOf = (all: readonly ListedContainer[]): string =>
-  formatShortList(all.map(({ Names }) => Names[0]?.slice(1) ?? ''))

@@ -83,7 +83,7 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
   }
 }
 
-const newInFile = ({ project, survey: { knownServices } }: Findings): string[] =>
+export const newInFile = ({ project, survey: { knownServices } }: Findings): string[] =>
   [...project.services.keys()].filter(
     (name) => knownServices.length > 0 && !knownServices.includes(name),
   )

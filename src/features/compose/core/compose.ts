@@ -8,18 +8,18 @@ import type {
   FeatureStateMachine,
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
-import type { Address } from '../../../core/ip/address.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../core/lists/published-container-list.ts'
 import { isAgentOrHostDown } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import { type ContainerKind, composeListName, type DeclaredNetworksView } from '../../offers.ts'
 import { Directory, type Placement } from './directory.ts'
-import { formatMemberLines, isServiceLine, labelReaders, serviceWord } from './list.ts'
+import { formatMemberLines, isServiceLine, labelReaders } from './list.ts'
 import {
   type AssignedProject,
   type ComposeContainer,
@@ -83,7 +83,7 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   readonly #directory: Directory
   readonly #superseded: SupersededCopies
   readonly #compareTimer: Timer
-  supersededHere = ''
+  superseded: DeclaredNetworksView['superseded'] = []
   #local: LocalState = {
     projects: [],
     reservations: [],
@@ -114,8 +114,9 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     return containers ? expectationFor(this.#startableMembers(lease)) : expectedWithoutDocker
   }
 
-  isSuperseded(address: Address): boolean {
-    return this.#superseded.has(address)
+  isSuperseded({ workload: { project, service } = {} }: Lease): boolean {
+    const copy = { node: this.#context.config.self, project, service }
+    return this.superseded.some((each) => isDeepEqual(each, copy))
   }
 
   fileDigestsOf(project: string): ReturnType<Directory['fileDigestsOf']> {
@@ -129,10 +130,6 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
 
   get ownList(): PagedList {
     return this.#list.current
-  }
-
-  get nodesWithSupersededCopies(): readonly NodeId[] {
-    return this.#superseded.nodes
   }
 
   get projectNames(): DeclaredNetworksView['projectNames'] {
@@ -266,12 +263,11 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
   }
 
   #announceChange(): void {
-    const supersededHere = this.#local.projects
-      .flatMap(({ name }) => this.#superseded.in(name).map((each) => ({ ...each, project: name })))
-      .flatMap((each) => (each.node === this.#context.config.self ? serviceWord(each) : []))
-      .join()
-    if (supersededHere !== this.supersededHere) this.#context.wake('leases')
-    this.supersededHere = supersededHere
+    if (!isDeepEqual(this.superseded, this.#superseded.all)) {
+      this.superseded = this.#superseded.all
+      this.#context.wake('leases')
+      this.#context.emitToFeatures({ type: 'names-changed', node: 'everyone' })
+    }
     if (this.#local.projects.length === 0) return
     this.#context.emitToFeatures({ type: 'members-changed' })
     this.#compareTimer.dueIn(compareDelayMs)

@@ -1,25 +1,16 @@
 /** Finds members and services in the lists of all nodes. */
 
-import { nameWord } from '../../../core/addresses/declared-networks.ts'
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
-import type { Address } from '../../../core/ip/address.ts'
 import { InvertedIndex } from '../../../core/lists/inverted-index.ts'
-import {
-  allLinesOfList,
-  keyOfLine,
-  type PagedList,
-  splitPageIntoLines,
-} from '../../../core/lists/pages.ts'
+import { splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { isHostGone } from '../../../core/liveness/failure-report-store.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { memoized } from '../../../core/step/memoized.ts'
 import type { ContainerNamesAndAddresses } from '../../offers.ts'
 import type { Copy } from './copies.ts'
 import {
   dataWord,
   fileWord,
   internalWord,
-  isServiceLine,
   labelledWord,
   parseStanding,
   projectWord,
@@ -47,7 +38,10 @@ export class Directory {
   /** Finds the containers of a project that are on starling's network without being members. */
   nonMembersIn(project: string): ContainerNamesAndAddresses[] {
     const all = [...(this.#base.featureViews.names?.all(`.${project}`) ?? [])]
-    return all.filter(({ addresses: [address] }) => address && !this.memberAt(address))
+    return all.filter(({ node, addresses }) => {
+      const start = `${addresses.map(({ text }) => text).join()} `
+      return !this.index.listOf(node).pages.some((page) => page.includes(start))
+    })
   }
 
   placementsIn(project: string): Placement[] {
@@ -63,18 +57,6 @@ export class Directory {
         ...parseStanding(words),
       }
     })
-  }
-
-  memberAt(
-    address: Address,
-  ): { node: NodeId; project: string; isNamed(name: string): boolean } | undefined {
-    const node = this.#base.featureViews.names?.ownerOf(address)
-    const line = node && membersByAddress(this.index.listOf(node)).get(address.text)
-    if (!line) return undefined
-    const [, project = '', ...names] = line.split(' ')
-    const isNamed = (name: string) =>
-      names.some((each) => each.endsWith(nameWord({ network: '', name })))
-    return { node, project, isNamed }
   }
 
   /** Lists the file of each host that has the project, also of those that are down. */
@@ -142,14 +124,3 @@ const searchKeysIn = (text: string): string[] => [
   ...(text.match(/^[^ :\n]*:(?=[^/\n]*$)/gm) ?? []),
   ...(text.match(/^[^ :\n]*:\*|(?<= )[!#][^ \n]*/gm) ?? []),
 ]
-
-const membersByAddress = memoized((list: PagedList) => {
-  const lines = allLinesOfList(list).filter((line) => !isServiceLine(line))
-  return new Map(
-    lines.flatMap((line) =>
-      keyOfLine(line)
-        .split(',', 2)
-        .map((text) => [text, line]),
-    ),
-  )
-})

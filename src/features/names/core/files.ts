@@ -9,23 +9,34 @@
  */
 
 import type { NetworkDeclaration } from '../../../core/addresses/declared-networks.ts'
-import type { DockerContainer } from '../../offers.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import type { ServiceDnsEntry } from '../../offers.ts'
 
-export const fileNames = { self: 'self.json', docker: 'docker.json', services: 'services' } as const
-export const hostFilePrefix = 'host-'
 export const fileNamePattern = /^(self\.json|docker\.json|services|host-\w{32,})$/
 
-export const noAddress = '-'
 /** The first character of each word that is not a name. */
 export const marks = { subnet: '%', project: '@', backend: '=' } as const
 /** Marks a service that gives way to containers of its name, other than its own backends. */
 export const idleWord = '!idle'
 
+export const formatLine = (addresses: readonly Address[], words: readonly string[]): string =>
+  words[0] ? `${addresses.map(({ text }) => text).join() || '-'} ${words.join(' ')}\n` : ''
+
+export function formatServiceLine({ name, addresses, yieldsExcept }: ServiceDnsEntry): string {
+  const backends = yieldsExcept?.map(({ text }) => marks.backend + text)
+  return formatLine(addresses, backends ? [name, idleWord, ...backends] : [name])
+}
+
+export function addressesIn(line: string): readonly string[] {
+  const first = line.slice(0, line.indexOf(' '))
+  return first.includes(',') ? first.split(',') : first === '-' ? [] : [first]
+}
+
+export const projectIn = (line: string): string | undefined => / @(\S*)/.exec(line)?.[1]
+
 export interface Upstream {
   readonly servers: readonly string[]
-  /** `use-vc`: every query goes over TCP. */
   readonly isTcpOnly?: boolean
-  /** `timeout:N`: how long to wait for a server before trying the next. */
   readonly timeoutMs?: number
 }
 
@@ -34,8 +45,8 @@ export interface SelfFile {
   readonly resolver: string
   readonly upstream: Upstream
   readonly searchDomains: readonly string[]
-  /** Each pool's family, and the length of its subnets. */
-  readonly pools: readonly (readonly [number, number])[]
+  /** By the family. */
+  readonly subnetLengths: Readonly<Record<number, number>>
   /** The prefixes that may ask. Machines `outside` get no outside names, or the host would be an open resolver. */
   readonly admitted: Readonly<Record<'host' | 'containers' | 'outside', readonly string[]>>
   /** True for the first seconds after a boot, while the names of other hosts are on their way. */
@@ -59,8 +70,6 @@ export interface LeasedContainer {
   /** Set until Docker has described the container: the queries that must wait for that. */
   readonly holds?: 'all' | 'names' | undefined
 }
-
-export type DockerFile = readonly DockerContainer[]
 
 /** The resolver does not listen on port 53, which stays free for other programs. */
 export const dnsListenPort = 7853

@@ -1,7 +1,6 @@
 /**
  * The format of the list in which each node publishes its containers' DNS names. It has one line per container, such as
- * `10.48.0.2,fd00::2 shop-db-1 db.shop`. Lookups search the raw strings, because parsed objects would take ten times
- * the memory.
+ * `10.48.0.2,fd00::2 shop-db-1 db.shop`.
  */
 
 import { isDnsName } from '../../../core/addresses/dns-names.ts'
@@ -31,11 +30,8 @@ export function parseDnsNameLine(line: string): { addresses: Address[]; names: s
   }
 }
 
-/**
- * Returns the lines that contain `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`.
- */
-export function linesContainingWord(list: string, word: string): string[] {
-  const lines: string[] = []
+/** Adds the lines that have `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`. */
+export function linesContainingWord(list: string, word: string, lines: string[] = []): string[] {
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
     const isStart = word.startsWith('.') || isSeparator(list[at - 1])
     if (!isStart || !isSeparator(list[at + word.length])) continue

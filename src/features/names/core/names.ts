@@ -1,5 +1,6 @@
 /** Publishes the DNS names of this host's containers, and decides which names of the cluster are true. */
 
+import { nameWord } from '../../../core/addresses/declared-networks.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -18,7 +19,7 @@ import {
   composeListName,
 } from '../../offers.ts'
 import { DnsRedirector } from './dns-redirector.ts'
-import { marks, noAddress } from './files.ts'
+import { formatLine, marks, type SelfFile } from './files.ts'
 import { findLocalAskers } from './local-networks.ts'
 import {
   dnsNameListName,
@@ -26,13 +27,6 @@ import {
   linesContainingWord,
   parseDnsNameLine,
 } from './name-list.ts'
-
-declare module '../../../core/vocabulary/effect.ts' {
-  interface FeatureEffects {
-    /** The files of the resolver may be outdated: this node's, or with `everyone` that of any node. */
-    names: { readonly type: 'names-changed'; readonly node: NodeId | 'everyone' }
-  }
-}
 
 declare module '../../../core/vocabulary/view.ts' {
   interface AgentView {
@@ -85,9 +79,16 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   }
 
   /** Undefined until the kernel has been read. */
-  get localAskers(): ReturnType<typeof findLocalAskers> | undefined {
-    const isKnown = this.#context.isMet('kernel') && this.subnets.length > 0
-    return isKnown ? findLocalAskers(this.#base.kernel) : undefined
+  get settings(): Pick<SelfFile, 'admitted' | 'subnetLengths'> | undefined {
+    const { pools, firewall } = this.#context.config
+    const outside = firewall?.allowFrom?.map(({ text }) => text) ?? []
+    if (!this.#context.isMet('kernel')) return undefined
+    return {
+      admitted: { ...findLocalAskers(this.#base.kernel), outside },
+      subnetLengths: Object.fromEntries(
+        pools.map((each) => [each.prefix.family, each.subnetLength]),
+      ),
+    }
   }
 
   get subnets(): readonly Prefix[] {
@@ -125,12 +126,11 @@ class Names implements FeatureStateMachine, ContainerNamesView {
     return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, this.#isHostGone)
   }
 
-  *all(word?: string): Generator<ContainerNamesAndAddresses> {
+  *all(word = ''): Generator<ContainerNamesAndAddresses> {
     for (const [node, list] of [...this.#names]) {
       if (this.#isHostGone(node)) continue
-      const lines = word
-        ? fastFlatMap(list.pages, (page) => (page ? linesContainingWord(page, word) : []))
-        : allLinesOfList(list)
+      const lines: string[] = word ? [] : allLinesOfList(list)
+      for (const page of word ? list.pages : []) linesContainingWord(page, word, lines)
       for (const container of lines.map(parseDnsNameLine)) {
         const addresses = container.addresses.filter((each) => this.ownerOf(each) === node)
         if (addresses.length > 0) yield { ...container, addresses, node }
@@ -140,11 +140,9 @@ class Names implements FeatureStateMachine, ContainerNamesView {
 
   /** Returns a text that changes whenever the node's file does, or undefined if only the file itself can tell. */
   fingerprintOf(node: NodeId): string | undefined {
-    const { cluster, featureViews } = this.#base
-    const hasSuperseded = featureViews.declaredNetworks?.nodesWithSupersededCopies.includes(node)
-    if (hasSuperseded || !cluster.keptAddressOwners.isEmpty) return undefined
+    if (!this.#base.cluster.keptAddressOwners.isEmpty) return undefined
     const roots = [this.#names.get(node)?.root, this.#membersOf(node).root]
-    return [this.#isHostGone(node), ...roots, ...this.#subnetsOf(node)].join()
+    return [this.#isHostGone(node), roots, this.#subnetsOf(node), this.#supersededOn(node)].join()
   }
 
   /**
@@ -162,16 +160,29 @@ class Names implements FeatureStateMachine, ContainerNamesView {
       if (words.length > 0)
         wordsByAddresses.set(first, [...before, marks.project + project, ...words])
     }
-    const { declaredNetworks } = this.#base.featureViews
-    const isGone = this.#isHostGone(node)
+    const superseded = this.#supersededOn(node)
     const lines = Array.from(wordsByAddresses, ([first, words]) => {
-      const own = parseDnsNameLine(first).addresses.filter((each) => this.ownerOf(each) === node)
-      const usable = isGone ? [] : own.filter((each) => !declaredNetworks?.isSuperseded(each))
-      const addresses = usable.map(({ text }) => text).join() || noAddress
-      return words.length > 0 ? `${addresses} ${words.join(' ')}\n` : ''
+      const isSuperseded = superseded.some(
+        ([project, end]) => words.includes(project) && words.some((word) => word.endsWith(end)),
+      )
+      const { addresses } = parseDnsNameLine(isSuperseded || this.#isHostGone(node) ? '' : first)
+      return formatLine(
+        addresses.filter((each) => this.ownerOf(each) === node),
+        words,
+      )
     })
-    const subnets = this.#subnetsOf(node).map((text) => `${noAddress} ${marks.subnet}${text}\n`)
-    return subnets.concat(lines).join('')
+    return formatLine([], this.#subnetsOf(node)) + lines.join('')
+  }
+
+  /** Returns the project's word, and the end of the service's, for each copy that another host has replaced. */
+  #supersededOn(node: NodeId): (readonly [string, string])[] {
+    const all = this.#base.featureViews.declaredNetworks?.superseded ?? []
+    return all
+      .filter((each) => each.node === node)
+      .map(({ project, service }) => [
+        marks.project + project,
+        nameWord({ network: '', name: service }),
+      ])
   }
 
   #membersOf(node: NodeId): PagedList {
@@ -182,10 +193,9 @@ class Names implements FeatureStateMachine, ContainerNamesView {
 
   #subnetsOf(node: NodeId): string[] {
     const { cluster } = this.#base
-    const claims = cluster.records.record(node)?.claims ?? []
-    return claims.flatMap(({ prefix }) =>
-      cluster.holder(prefix)?.origin === node ? prefix.text : [],
-    )
+    return (cluster.records.record(node)?.claims ?? [])
+      .filter(({ prefix }) => cluster.holder(prefix)?.origin === node)
+      .map(({ prefix }) => marks.subnet + prefix.text)
   }
 
   /** A stopped agent does not count, because its containers keep running. */

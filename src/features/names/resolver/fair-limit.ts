@@ -14,11 +14,11 @@ export class FairLimit {
   }
 
   /** `cancel` must make `work` end soon. */
-  async run<T>(client: string, cancel: () => void, work: () => Promise<T>): Promise<T> {
+  run<T>(client: string, cancel: () => void, work: Promise<T>): Promise<T> {
     if (this.#count >= this.#limit) this.#evict()
     this.#cancelsByClient.set(client, (this.#cancelsByClient.get(client) ?? new Set()).add(cancel))
     this.#count += 1
-    return work().finally(() => this.#release(client, cancel))
+    return work.finally(() => this.#release(client, cancel))
   }
 
   #evict(): void {

@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync, watch } from 'node:fs'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import type { Directory } from '../core/directory.ts'
-import { fileNamePattern, hostFilePrefix } from '../core/files.ts'
+import { fileNamePattern } from '../core/files.ts'
 
 /** When a tenth of a large cluster fails, queries get their turn between slices of this length. */
 const sliceMs = 1
@@ -22,12 +22,8 @@ export function followFiles(directory: Directory, onChange: () => void): void {
   }
   watch('.', (_, file) => {
     if (!file || !fileNamePattern.test(file)) return
-    if (file.startsWith(hostFilePrefix)) {
-      const isIdle = waiting.size === 0
-      waiting.add(file)
-      return isIdle ? loadSlice() : undefined
-    }
-    load(file)
+    if (file.endsWith('.json')) load(file)
+    else if (waiting.add(file).size === 1) loadSlice()
     onChange()
   })
   for (const file of readdirSync('.')) if (fileNamePattern.test(file)) load(file)

@@ -54,11 +54,8 @@ export class Forwarder {
   /** Resolves with undefined if no server answers. */
   forward(query: ForwardedQuery, upstream: Upstream): Promise<Buffer | undefined> {
     const final = Promise.withResolvers<Buffer | undefined>()
-    return this.#limit.run(
-      query.client,
-      () => final.resolve(undefined),
-      () => this.#queryWithFailover(query, upstream, final),
-    )
+    const work = this.#queryWithFailover(query, upstream, final)
+    return this.#limit.run(query.client, () => final.resolve(undefined), work)
   }
 
   async #queryWithFailover(

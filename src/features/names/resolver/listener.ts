@@ -1,6 +1,6 @@
 /** Listens for DNS queries on one IP address, over UDP and TCP. */
 
-import { type BindOptions, createSocket, type RemoteInfo } from 'node:dgram'
+import { type BindOptions, createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, type ListenOptions, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -18,11 +18,6 @@ export interface DnsResponder {
   ): Buffer | undefined | Promise<Buffer | undefined>
 }
 
-/**
- * How many queries per event-loop turn are answered immediately. The rest are batched at the end of the turn, possibly
- * after other work.
- */
-const immediateAnswersMax = 3
 const tcpIdleTimeoutMs = 10_000
 /**
  * New queries are dropped once this many responses are waiting to be sent. Responses pile up if the kernel cannot
@@ -33,23 +28,17 @@ const maxQueuedResponses = 1_024
 /** The maximum number of concurrent queries on one TCP connection. */
 const maxPipelinedQueries = 16
 
-export interface DnsListener {
-  /** True while no query is under way. */
-  readonly isIdle: boolean
-  close(): void
-}
-
 export interface Sockets {
   readonly family: Family
   readonly udp: BindOptions
   readonly tcp: ListenOptions | { readonly fd: number }
 }
 
-/** Rejects if either socket cannot be bound. */
+/** Resolves with a function that returns true while no query is under way. */
 export async function listenForDns(
   sockets: Sockets,
   responder: DnsResponder,
-): Promise<DnsListener> {
+): Promise<() => boolean> {
   const { family } = sockets
   const udp = createSocket({
     type: `udp${family}`,
@@ -58,65 +47,34 @@ export async function listenForDns(
     lookup: (address, _, found) => found(null, address, family),
   })
   let lateResponses = 0
-  const queuedQueries: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
-  const send = (response: Buffer | undefined, to: RemoteInfo): void => {
-    if (response && isOpen) udp.send(response, to.port, to.address)
-  }
-  const sendLate = async (response: Promise<Buffer | undefined>, to: RemoteInfo) => {
+  udp.on('message', (query, { address, port }) => {
+    if (port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
+    const response = responder.respond(query, address, 'udp')
+    if (!(response instanceof Promise)) return response && udp.send(response, port, address)
     lateResponses += 1
-    send(await response, to)
-    lateResponses -= 1
-  }
-  // Answers the queued UDP queries as a batch; one turn of the event loop delivers up to 32. Computing all responses
-  // before sending any keeps the CPU caches warm.
-  const answerAll = (): void => {
-    const all = queuedQueries
-      .splice(0)
-      .filter(() => isOpen)
-      .map(({ query, from }) => ({ from, response: responder.respond(query, from.address, 'udp') }))
-    for (const { from, response } of all) {
-      if (response instanceof Promise) void sendLate(response, from)
-      else send(response, from)
-    }
-  }
-  let queriesThisTurn = 0
-  const endTurn = (): void => {
-    queriesThisTurn = 0
-    answerAll()
-  }
-  udp.on('message', (query, from) => {
-    if (from.port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
-    queuedQueries.push({ query, from })
-    queriesThisTurn += 1
-    if (queriesThisTurn === 1) setImmediate(endTurn)
-    if (queriesThisTurn <= immediateAnswersMax) answerAll()
+    void response.then((late) => {
+      lateResponses -= 1
+      if (late) udp.send(late, port, address)
+    })
   })
   const connections = new FairLimit(256)
   const tcp = createServer({ allowHalfOpen: true, noDelay: true }, async (socket) => {
     const client = socket.remoteAddress ?? ''
     const end = () => void socket.destroy()
     socket.on('error', ignoreError).setTimeout(tcpIdleTimeoutMs, end)
-    await connections.run(client, end, () =>
+    await connections.run(
+      client,
+      end,
       serveConnection(socket, client, responder).catch(ignoreError),
     )
     end()
   })
-  let isOpen = true
   const bound = [udp, tcp].map((each) => once(each, 'listening'))
   udp.bind(sockets.udp)
   tcp.listen(sockets.tcp)
   await Promise.all(bound)
   for (const each of [udp, tcp]) each.on('error', ignoreError)
-  return {
-    get isIdle() {
-      return queuedQueries.length + lateResponses === 0 && connections.isIdle
-    },
-    close() {
-      isOpen = false
-      udp.close()
-      tcp.close()
-    },
-  }
+  return () => lateResponses === 0 && connections.isIdle
 }
 
 /**

@@ -16,7 +16,7 @@ import { Directory } from '../core/directory.ts'
 import { dnsListenPort as port, resolverIdVariable } from '../core/files.ts'
 import { followFiles } from './file-follower.ts'
 import { Forwarder } from './forwarder.ts'
-import { type DnsListener, listenForDns } from './listener.ts'
+import { listenForDns } from './listener.ts'
 import { NameResponder } from './responder.ts'
 
 const nobody = 65_534
@@ -31,7 +31,7 @@ const [path = '.', ...addresses] = process.argv.slice(2)
 const { LISTEN_FDS, [resolverIdVariable]: id = '' } = process.env
 const directory = new Directory()
 const responder = new NameResponder({ directory, forwarder: new Forwarder(clock, 53), clock, id })
-const listeners: DnsListener[] = []
+let idleChecks: readonly (() => boolean)[] = []
 
 // The middle tier of V8's compilers takes 2.5 MB, and gains nothing here.
 setFlagsFromString('--no-maglev')
@@ -53,7 +53,7 @@ const starting = addresses.slice(0, inherited || undefined).map((host, at) => {
 })
 // No query is read before the next turn of the event loop.
 void Promise.all(starting).then((all) => {
-  listeners.push(...all)
+  idleChecks = all
   dropPrivileges()
   let hasServed = id !== ''
   followFiles(directory, () => {
@@ -78,8 +78,7 @@ function dropPrivileges(): void {
 /** Goes on answering until no query is under way. */
 async function stop({ afterMs, exitCode }: Record<'afterMs' | 'exitCode', number>): Promise<void> {
   const from = clock.now() + afterMs
-  const isIdle = () => clock.now() >= from && listeners.every((each) => each.isIdle)
+  const isIdle = () => clock.now() >= from && idleChecks.every((each) => each())
   await pollUntil(clock, isIdle, { everyMs: 1, withinMs: afterMs + drainMsMax })
-  for (const listener of listeners) listener.close()
   process.exit(exitCode)
 }

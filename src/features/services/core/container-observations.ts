@@ -13,7 +13,7 @@ export interface ObservedBridgeState {
   readonly absent: readonly string[]
 }
 
-type Copies = Pick<DeclaredNetworksView, 'isSuperseded' | 'supersededHere'>
+type Copies = Pick<DeclaredNetworksView, 'isSuperseded' | 'superseded'>
 
 export class ContainerObservations {
   /**
@@ -28,7 +28,7 @@ export class ContainerObservations {
    */
   readonly #previouslyReady: readonly Address[]
   #copies: Copies | undefined
-  #supersededHere = ''
+  #superseded: Copies['superseded'] | undefined
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
   constructor(
@@ -55,16 +55,16 @@ export class ContainerObservations {
 
   /** Returns true if other containers are superseded than before. */
   updateCopies(copies: Copies | undefined): boolean {
-    if (!copies || copies.supersededHere === this.#supersededHere) return false
+    if (!copies || copies.superseded === this.#superseded) return false
     this.#copies = copies
-    this.#supersededHere = copies.supersededHere
+    this.#superseded = copies.superseded
     this.checkResults = this.#createCheckResults()
     return true
   }
 
   #createCheckResults(): ContainerCheckResults {
     return {
-      isSuperseded: ({ address }) => this.#copies?.isSuperseded(address) ?? false,
+      isSuperseded: (lease) => this.#copies?.isSuperseded(lease) ?? false,
       isPortOpen: (lease, port) =>
         this.#openPorts.get(createTcpReadinessCheck(lease, port).key) ??
         (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),

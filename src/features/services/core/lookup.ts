@@ -41,10 +41,10 @@ export class ServiceLookup implements ServicesView {
       .flatMap(({ claims }) => claims.map(({ address }) => address))
   }
 
-  dnsEntries(): ServiceDnsEntry[] | undefined {
+  readonly dnsEntries = (): ServiceDnsEntry[] | undefined => {
     if (this.#deps.directory.hasStaleServices) return undefined
     return Array.from(this.#deps.backends.dnsNames, (name) => this.#deps.names.entryFor(name))
-  }
+  };
 
   *all(): Generator<ServiceView> {
     for (const service of this.#deps.directory.all()) yield this.#deps.views.build(service)

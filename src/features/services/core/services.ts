@@ -322,7 +322,7 @@ class Services implements FeatureStateMachine {
     const names = this.#directory.reevaluateStale()
     if (names.length === 0) return
     this.#lookup.invalidate()
-    this.#context.emitToFeatures({ type: 'services-changed' })
+    this.#context.emitToFeatures({ type: 'names-changed', node: this.#context.config.self })
     if (this.#backends.update(names)) this.#ruleset.handleBackendsChanged()
     for (const name of names) this.#lan.requests.reindexService(name)
     if (this.#publisher.markStale(names)) this.#isStale.own = true

@@ -23,7 +23,8 @@ import {
 } from '../../../../src/features/compose/core/plan/printed-links.ts'
 import { parseProject, type Service } from '../../../../src/features/compose/core/plan/project.ts'
 import { formatResolvConf } from '../../../../src/features/compose/core/plan/resolv-conf.ts'
-import { migrateResolvConf } from '../../../../src/migrations/compose-resolv-conf.ts'
+import { resolvConfMigration } from '../../../../src/migrations/compose-resolv-conf.ts'
+import { parsePrefixOrThrow } from '../../../core/fixtures.ts'
 import { planOf } from './plans.ts'
 
 test("a network stays with Docker only if something needs it there, and starling's own joins no projects", () => {
@@ -155,12 +156,15 @@ test('a resolv.conf of 0.5.0 loses the domains that Docker answers, in either or
   const [ours, local, last] = ['anywhere', '0badcafe', 'last'].map(
     (each) => `${each}.here.starling.internal`,
   )
+  const web = { project: 'shop', service: 'web', labels: ['starling.networks={"networks":[]}'] }
+  const migrate = resolvConfMigration([web], parsePrefixOrThrow('10.48.0.0/22'))
   const migrated = `search ${ours} laN\nnameserver 10.48.0.1\noptions use-vc\n`
   for (const first of [`${ours} ${local}`, `${local} ${ours}`]) {
     const text = `search ${first} lan ${last}\nnameserver 127.0.0.11\noptions use-vc\n`
-    assert.equal(migrateResolvConf(text, '10.48.0.1'), migrated)
+    assert.equal(migrate('compose-shop.web.1.ab.resolv', text), migrated)
+    assert.match(migrate('compose-shop.lost.1.ab.resolv', text) ?? '', /nameserver 127/)
   }
-  assert.equal(migrateResolvConf(migrated), undefined)
+  assert.equal(migrate('compose-shop.web.1.ab.resolv', migrated), undefined)
 })
 
 test("a hosts file follows its container's address, and keeps what the container has added until it stops", () => {

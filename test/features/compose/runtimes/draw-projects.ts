@@ -2,6 +2,7 @@
 
 import type { Random } from '../../../../simulations/sim/random.ts'
 import { outsideAddress } from './hosts.ts'
+import { idle } from './operator.ts'
 
 export type Keys = Record<string, unknown>
 
@@ -86,7 +87,10 @@ function drawProject(
         [`service:${earlier}`, `service:${earlier}`, 'none', 'bridge'],
         1,
       )
-      services[service] = { network_mode: mode }
+      services[service] = {
+        network_mode: mode,
+        ...(mode?.startsWith('service:') && { command: idle }),
+      }
       hosts[service] = hosts[earlier] ?? []
       continue
     }

@@ -5,6 +5,7 @@ import type { DockerHost } from '../../../runtimes/docker-host.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import type { Sites } from './comparison.ts'
 import { aliases, type Keys } from './draw-projects.ts'
+import { idle } from './operator.ts'
 import type { RunningProject } from './running-project.ts'
 
 interface Scene {
@@ -123,7 +124,11 @@ const steps: Readonly<
     isPossible: isSingle,
     async take({ project, service }) {
       await project.runOnBoth('up -d')
-      project.services.beside = { image: 'stand-in', network_mode: `service:${service}` }
+      project.services.beside = {
+        image: 'stand-in',
+        network_mode: `service:${service}`,
+        command: idle,
+      }
       project.hosts.beside = project.hosts[service] ?? []
       await project.writeFiles()
       await project.runOnBoth('up -d --no-deps', ['beside'])

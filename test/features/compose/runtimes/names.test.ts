@@ -9,7 +9,7 @@ import { withLab } from '../../../e2e/lab.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { ComposeLab, formCluster, lanNamesake, outsideAddress } from './hosts.ts'
 import { assertNoLookupLost, caddy, clients, lookUp } from './lookups.ts'
-import { addressOf, ProjectFolder } from './operator.ts'
+import { addressOf, idle, ProjectFolder } from './operator.ts'
 
 const downSeconds = Number(process.env.DOWN_SECONDS ?? 15)
 const withGo = { volumes: ['/root/caddy:/caddy:ro'] }
@@ -25,7 +25,7 @@ test('the names of a project', (t) =>
       web: withGo,
       db: { networks: { default: { aliases: ['sql'] } } },
       own: { ...withGo, dns: [outsideAddress] },
-      side: { network_mode: 'service:own' },
+      side: { network_mode: 'service:own', command: idle },
     }
     await using shop = await new ProjectFolder('shop', [h1, h2]).write({ services })
     await shop.run(h1, 'up -d db web')

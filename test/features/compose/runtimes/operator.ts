@@ -6,6 +6,9 @@ import type { DockerHost } from '../../../runtimes/docker-host.ts'
 
 export const serve = 'trap exit TERM; httpd -f -p 0.0.0.0:80 -h /www & wait'
 
+/** For a container whose network namespace already has a server. */
+export const idle = ['sh', '-c', 'trap exit TERM; sleep 9999 & wait']
+
 /** A project's folder on several hosts. Each service gets the image `stand-in`. */
 export class ProjectFolder implements AsyncDisposable {
   readonly name: string

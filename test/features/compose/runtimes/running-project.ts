@@ -36,6 +36,7 @@ export class RunningProject {
     for (const [service, keys] of Object.entries(this.services)) {
       // Even with plain Compose, a reboot starts such a container before or after the one whose namespace it shares.
       delete keys.network_mode
+      delete keys.command
       keys.restart = 'unless-stopped'
       const volumes = [`${service}:${named}`, `/srv/\${DATA:-lost}/${service}:${folder}`, anonymous]
       if (hosts[service]?.length === 1) keys.volumes = random.sample(volumes, 1 + random.below(3))

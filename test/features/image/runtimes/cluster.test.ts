@@ -160,7 +160,10 @@ test('hosts with only Docker and the image', (t) =>
           assert.match(upgraded, / starling:new$/)
           await host.sh(upgrade('new'))
           assert.equal(await host.sh(container), upgraded)
-          assert.doesNotMatch(await host.sh('docker ps -a'), /starling-(?!resolver$)/m)
+          assert.doesNotMatch(
+            await host.sh('docker ps -a --format {{.Names}}'),
+            /starling-(?!resolver$)/m,
+          )
           assert.match(await host.sh(`${container}-resolver`), / starling:new$/)
         }),
       )

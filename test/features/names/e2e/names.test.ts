@@ -241,18 +241,15 @@ test('names', (t) =>
           `nft 'table ip zone { chain in { type filter hook input priority 0;
           udp dport 53 @th,168,48 0x${Buffer.from('silent').toString('hex')} drop; }; }'`,
         )
-        const greedy = [10, 11].map((last) =>
-          h1.addContainer(`${near.at(4, last)}/22`, near.at(4, 1)),
-        )
+        const add = (last: number) => h1.addContainer(`${near.at(4, last)}/22`, near.at(4, 1))
+        const greedy = [await add(10), await add(11)]
         const run = (
           container: { namespace: string },
           name: string,
           open: number,
           more: string[] = [],
         ) => dnsperf(container, common4, { file: file(name), seconds: 4, open, more })
-        const floods = (await Promise.all(greedy)).map((each) =>
-          run(each, 'silent', 2_000, ['-Q', '500']),
-        )
+        const floods = greedy.map((each) => run(each, 'silent', 2_000, ['-Q', '500']))
         const { sent, answered } = await run(near.container, 'www', 10, ['-Q', '50', '-t', '5'])
         assert.ok((await Promise.all(floods)).every((each) => each.sent > 600))
         assert.ok(sent > 0)
@@ -314,7 +311,9 @@ test('names', (t) =>
         const directory = join(h1.directory, 'names')
         await mkdir(`${directory}.draft`)
         await rm(directory, { recursive: true })
-        await until('it is reported', async () => (await fetchProblems(h1)).has('dns-outdated'))
+        await until('it is reported', async () =>
+          (await fetchProblems(h1)).get('dns-failed')?.includes('names.draft'),
+        )
         await rm(`${directory}.draft`, { recursive: true })
         await answers(near, db, [four])
         await until('h1 is well', () => isHealthy(h1))

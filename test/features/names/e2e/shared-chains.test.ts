@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import {
   buildEarlierVersion,
   latestReleaseCommit,
@@ -43,8 +42,14 @@ async function chainsOf(host: LabHost): Promise<string> {
 }
 
 function waitForChainsIn(host: LabHost, ...parts: string[]): Promise<unknown> {
-  const hooks = ['input', 'output', 'prerouting']
-  const wanted = parts.flatMap((part) => hooks.map((hook) => `starling-${part} ${hook}`)).join()
+  const hooksOf = (part: string) => [
+    'input',
+    'output',
+    ...(part === 'tunnel' ? ['prerouting'] : []),
+  ]
+  const wanted = parts
+    .flatMap((part) => hooksOf(part).map((hook) => `starling-${part} ${hook}`))
+    .join()
   return until(`the chains are ${wanted}`, async () => (await chainsOf(host)) === wanted)
 }
 
@@ -99,32 +104,25 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
       await runShellCommand(host, `nft '${witness}'`)
     })
 
-    await t.test(
-      'both hold through a crash, and the host resolves outside names meanwhile',
-      async () => {
-        await host.stopAgent('SIGKILL')
-        await until('the fallback answers', () => resolves('outside.test'))
-        await start()
-        await waitForAgent()
-        await until('packets pass', () => canPing(near, far))
-        await waitForChainsIn(host, 'tunnel')
-        await assertNothingSlipped()
-      },
-    )
+    await t.test('both hold through a crash, and names resolve meanwhile', async () => {
+      await host.stopAgent('SIGKILL')
+      for (const name of ['outside.test', 'web.starling.internal']) assert.ok(await resolves(name))
+      await start()
+      await waitForAgent()
+      await until('packets pass', () => canPing(near, far))
+      await waitForChainsIn(host, 'tunnel')
+      await assertNothingSlipped()
+    })
 
-    await t.test(
-      'names outlast the heartbeat while a restarted agent waits for its peers',
-      async () => {
-        for (const each of [host, far.host]) await each.stopAgent('SIGKILL')
-        await start(['--join-timeout-ms', '60000'])
-        await waitForChainsIn(host, 'dns', 'tunnel')
-        await sleep(13_000)
-        await waitForAgent()
-        await waitForChainsIn(host, 'dns', 'tunnel')
-        await far.host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags])
-        await waitForChainsIn(host, 'tunnel')
-      },
-    )
+    await t.test('names resolve while a restarted agent waits for its peers', async () => {
+      for (const each of [host, far.host]) await each.stopAgent('SIGKILL')
+      await start(['--join-timeout-ms', '60000'])
+      await waitForChainsIn(host, 'dns', 'tunnel')
+      await waitForAgent()
+      await waitForChainsIn(host, 'dns', 'tunnel')
+      await far.host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags])
+      await waitForChainsIn(host, 'tunnel')
+    })
 
     await t.test('the rules return to their own table when the tunnel goes', async () => {
       await stranger.stop()

@@ -6,7 +6,7 @@ import {
   type NetworkDeclaration,
   networksLabelKey,
 } from '../../../../core/addresses/declared-networks.ts'
-import { linkToTheAgent, namesForTheAgent } from './links.ts'
+import { linkToTheResolver, namesForTheResolver } from './links.ts'
 import { type MountedFile, mountTargets } from './mounts.ts'
 import { hostBindingOf, type Plan, type PlannedMember, wayOutOf } from './networks.ts'
 import { forwardedServersOf, resolversOf, searchDomainsOf } from './resolv-conf.ts'
@@ -116,8 +116,8 @@ export function completeEndpoint(
   { network, endpoint }: { readonly network: string; readonly endpoint: Endpoint },
 ): Endpoint {
   const foreignNames = network === plan.host.network ? plan.host.foreignNames : []
-  const forwarded = new Set([...namesForTheAgent(plan, [member]), ...foreignNames])
-  const Links = Array.from(forwarded, linkToTheAgent)
+  const forwarded = new Set([...namesForTheResolver(plan, [member]), ...foreignNames])
+  const Links = Array.from(forwarded, linkToTheResolver)
   if (network !== plan.host.network) return { ...endpoint, Links }
   // starling's network takes the default route, unless another must keep it. Docker knows priorities from 28 on.
   const [wayOut, { gw_priority = 0 } = {}] = wayOutOf(member) ?? []
@@ -147,7 +147,7 @@ function declarationOf(
   const networks = declaration.networks.map((each) =>
     hasServiceName ? each : { ...each, aliases: [] },
   )
-  const dotted = namesForTheAgent(plan, [member]).filter((name) => name.includes('.'))
+  const dotted = namesForTheResolver(plan, [member]).filter((name) => name.includes('.'))
   const maskedNames = [...new Set([...plan.host.foreignNames, ...dotted])]
   return {
     ...declaration,

@@ -3,17 +3,17 @@
  * print for each of them. So Compose prints a placeholder, and the list takes its place.
  */
 
-import { linkToTheAgent, namesForTheAgent } from './links.ts'
+import { linkToTheResolver, namesForTheResolver } from './links.ts'
 import type { Plan } from './networks.ts'
 import { toYaml } from './override.ts'
 
-export const placeholderLink = linkToTheAgent('placeholder')
+export const placeholderLink = linkToTheResolver('placeholder')
 
 /** For all services together. Compose refuses a file whose references stand for many more items. */
 export const printedLinksMax = 400_000
 
 export const printedLinksOf = (plan: Plan): string[] =>
-  namesForTheAgent(plan, plan.members).map(linkToTheAgent)
+  namesForTheResolver(plan, plan.members).map(linkToTheResolver)
 
 /** In YAML, the first service has the list, and the others refer to it. */
 export function fillInLinks(printed: string, links: readonly string[]): string {

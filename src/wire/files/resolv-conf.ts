@@ -1,17 +1,20 @@
 /** Reads the resolvers, search domains and options of a resolv.conf as the C library does. */
 
-import type { Upstream } from './core/files.ts'
-
 export const resolvConfPath = '/etc/resolv.conf'
 
 export interface ResolvConf {
   /** The `nameserver` values, which are not validated. */
   readonly nameservers: readonly string[]
   readonly search: readonly string[]
-  readonly options: ResolverOptions
+  readonly options: readonly string[]
 }
 
-type ResolverOptions = Omit<Upstream, 'servers'>
+export interface ResolverOptions {
+  /** `use-vc`: every query goes over TCP. */
+  readonly isTcpOnly?: boolean
+  /** `timeout:N`: how long to wait for a server before trying the next. */
+  readonly timeoutMs?: number
+}
 
 const timeoutSecondsMax = 30
 
@@ -22,11 +25,11 @@ export function parseResolvConf(text: string): ResolvConf {
     nameservers: lines.flatMap(([key, value]) => (key === 'nameserver' && value ? value : [])),
     // Drop the `.` placeholder, which systemd-resolved writes if there are no search domains.
     search: search.filter((name) => name !== '.'),
-    options: parseOptions(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
+    options: lines.flatMap(([key, ...words]) => (key === 'options' ? words : [])),
   }
 }
 
-function parseOptions(words: readonly string[]): ResolverOptions {
+export function parseResolverOptions(words: readonly string[]): ResolverOptions {
   const timeout = words.findLast((word) => word.startsWith('timeout:'))?.slice('timeout:'.length)
   // Like glibc, treat a timeout that is 0 or not a number as one second.
   const seconds = Math.max(1, Number.parseInt(timeout ?? '', 10) || 0)

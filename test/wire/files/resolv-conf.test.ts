@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
+import { parseResolvConf, parseResolverOptions } from '../../../src/wire/files/resolv-conf.ts'
 
 it('takes all resolvers and the last search list, and skips comments', () => {
   const lines = [
@@ -16,7 +16,7 @@ it('takes all resolvers and the last search list, and skips comments', () => {
   assert.deepEqual(parseResolvConf(lines.join('\r\n')), {
     nameservers: ['192.0.2.1', 'fe80::1%eth0'],
     search: ['a.test', 'b.test'],
-    options: {},
+    options: [],
   })
   assert.deepEqual(parseResolvConf('search .').search, [])
 })
@@ -30,5 +30,5 @@ for (const [text, options] of [
   ['search use-vc\n# options timeout:9', {}],
 ] as const) {
   it(`reads ${JSON.stringify(text)}`, () =>
-    assert.deepEqual(parseResolvConf(text).options, options))
+    assert.deepEqual(parseResolverOptions(parseResolvConf(text).options), options))
 }
