@@ -1,7 +1,7 @@
 /** Measures how long a cluster takes to start and complete its kernels. */
 
 import type { LabHost } from '../simulations/lab/host.ts'
-import { childPidsOf, cpuTimeMs as cpuSoFar } from '../simulations/lab/processes.ts'
+import { cpuTimeMs as cpuSoFar, withDescendants } from '../simulations/lab/processes.ts'
 import { median } from '../simulations/statistics.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { noObserver, startAgents, wipe, withCluster } from './cluster.ts'
@@ -60,5 +60,5 @@ function figuresOf(what: string, rounds: readonly Round[]): Figure[] {
 
 function cpuOf({ agentPid }: LabHost): number {
   if (agentPid === undefined) return Number.NaN
-  return [agentPid, ...childPidsOf(agentPid)].reduce((sum, pid) => sum + cpuSoFar(pid), 0)
+  return withDescendants(agentPid).reduce((sum, pid) => sum + cpuSoFar(pid), 0)
 }

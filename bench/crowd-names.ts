@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { dnsperf } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { childPidsOf, memoryMb } from '../simulations/lab/processes.ts'
+import { memoryMb, withDescendants } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
@@ -85,7 +85,7 @@ async function measure(cluster: Cluster, plan: Plan) {
 }
 
 const rssOf = ({ agentPid = 0 }: LabHost): number =>
-  [agentPid, ...childPidsOf(agentPid)].reduce((sum, pid) => sum + memoryMb(pid).rss, 0)
+  withDescendants(agentPid).reduce((sum, pid) => sum + memoryMb(pid).rss, 0)
 
 async function lookupRate(host: LabHost, { played }: CrowdNodes, plan: Plan): Promise<number> {
   const file = join(host.directory, 'queries')

@@ -5,7 +5,7 @@ import { labEnvironment } from '../simulations/lab/agent-host.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { childPidsOf, memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
+import { memoryMb, preciseCpuTimeMs, withDescendants } from '../simulations/lab/processes.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
@@ -107,7 +107,7 @@ async function running(
 ): Promise<Omit<Taken, 'table'>> {
   const { agentPid = 0 } = host
   await wellOff(host)
-  const pids = [agentPid, ...childPidsOf(agentPid)]
+  const pids = withDescendants(agentPid)
   const total = (read: (pid: number) => number) => pids.reduce((sum, pid) => sum + read(pid), 0)
   const rss = () => total((pid) => memoryMb(pid).rss)
   const afterStart = rss()

@@ -9,7 +9,7 @@ import { isThere } from '../setup/machine.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { childPidsOf } from '../simulations/lab/processes.ts'
+import { withDescendants } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { owned, program, removeBridge } from './cluster.ts'
 
@@ -55,7 +55,7 @@ export const starling: Daemons = {
       await removeBridge(host)
     }
   },
-  pidsOf: ({ agentPid = 0 }) => [agentPid, ...childPidsOf(agentPid)],
+  pidsOf: ({ agentPid = 0 }) => withDescendants(agentPid),
   operator: async ({ socket }) => {
     const client: ApiClient = await connectApi(socket)
     const call = (name: 'Announce' | 'Withdraw') => (prefix: string) =>

@@ -1,4 +1,4 @@
-/** Measures the DNS server beside dnsmasq, how fast a name spreads, and what many names take. */
+/** Measures the resolver beside dnsmasq, how fast a name spreads, and what many names take. */
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import type { LabHost } from '../simulations/lab/host.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { memoryMb } from '../simulations/lab/processes.ts'
+import { memoryMb, withDescendants } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
 import { emptyPagedList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
 import { truncatedSha256 } from '../src/wire/lists.ts'
@@ -31,7 +31,7 @@ export const names: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 })
   const rates = alone.rates.map(({ asked, ours, theirs }) =>
     figure(`queries for ${asked} names`, '/s', ours, {
       against: { what: 'dnsmasq', samples: theirs },
-      goal: { ratioMin: 0.7 },
+      goal: { ratioMin: 1 },
     }),
   )
   return {
@@ -40,7 +40,8 @@ export const names: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 })
       figure(`lease to answer on the last of ${hosts} hosts`, 'ms', spread, {
         goal: { medianMax: 200 },
       }),
-      figure(`memory for ${known * namesPerHost} names`, 'MB', alone.addedMb, {
+      figure('private memory for dns, without names', 'MB', alone.emptyMb),
+      figure(`the same, with ${known * namesPerHost} names`, 'MB', alone.addedMb, {
         goal: { medianMax: 40 },
       }),
     ],
@@ -66,17 +67,21 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
   const [host] = cluster.hosts
   if (!host) throw new Error('a cluster has at least one host')
   const options = [...agentPool, '--join-timeout-ms', '1000']
-  const rssAfter = async (start: () => Promise<void>): Promise<number> => {
+  const memoryAfter = async (start: () => Promise<void>): Promise<number> => {
     await start()
     await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
     await pause(quick ? 0 : 15_000)
-    return memoryMb(host.agentPid ?? 0).rss
+    return withDescendants(host.agentPid ?? 0).reduce((sum, pid) => sum + memoryMb(pid).own, 0)
   }
+  const emptyMb: number[] = []
   const addedMb: number[] = []
   for (let round = 0; round < (quick ? 1 : 3); round += 1) {
     await wipe(cluster)
     await remember(host, known, () => unwatched)
-    const plain = await rssAfter(() => host.startAgent(options, program))
+    const plain = await memoryAfter(() => host.startAgent(options, program))
+    await wipe(cluster)
+    await remember(host, known, () => unwatched)
+    emptyMb.push((await memoryAfter(() => startAgentWithDns(host, options, program))) - plain)
     await wipe(cluster)
     await remember(
       host,
@@ -84,10 +89,11 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
       () => unwatched,
       (index) => [['names', listOf(index)]],
     )
-    const named = await rssAfter(() => startAgentWithDns(host, options, program))
+    const named = await memoryAfter(() => startAgentWithDns(host, options, program))
     addedMb.push(named - plain)
   }
   return {
+    emptyMb,
     addedMb,
     rates: await measureRates({ host, bare: await cluster.lab.addHost() }, known, quick),
   }

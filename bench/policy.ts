@@ -9,7 +9,7 @@ import { addNamespace, runInNamespace } from '../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { childPidsOf, memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
+import { memoryMb, preciseCpuTimeMs, withDescendants } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, startAgents, withCluster } from './cluster.ts'
 import { type Place, throughput } from './throughput.ts'
@@ -149,7 +149,7 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
 
 /** Includes the programs that the agent keeps running. */
 async function idleCost({ agentPid = 0 }: LabHost, forMs: number) {
-  const pids = [agentPid, ...childPidsOf(agentPid)]
+  const pids = withDescendants(agentPid)
   const sum = (read: (pid: number) => number) => pids.reduce((total, pid) => total + read(pid), 0)
   const before = sum(preciseCpuTimeMs)
   await pause(forMs)

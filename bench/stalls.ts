@@ -16,7 +16,7 @@ import { enlist, startPlayers, wellOff } from './crowd-players.ts'
 const client = new URL('./stalls-client.ts', import.meta.url).pathname
 /** The agent goes on after its answer or its last route: it checks the routes' use, and stores the records. */
 const aftermathMs = 300
-const p99Max = { lookup: 20, ADD: 50 }
+const p99Max = { lookup: 10, ADD: 50 }
 
 type Span = Readonly<Record<'from' | 'ms', number>>
 

@@ -54,6 +54,11 @@ export function readProcessMetric(pid: number | undefined, read: (pid: number) =
   }
 }
 
+export const withDescendants = (pid: number): number[] => [
+  pid,
+  ...childPidsOf(pid).flatMap(withDescendants),
+]
+
 export function childPidsOf(pid: number): number[] {
   const tasks = readdirSync(`/proc/${pid}/task`)
   return tasks.flatMap((task) =>

@@ -261,7 +261,11 @@ describe('the image', () => {
     const override = join(directory, 'override.yml')
     const volumes = [`${directory}/run:/run/starling`, `${directory}/plugins:/run/docker/plugins`]
     const environment = { STARLING_CLUSTER_KEY: 'c5'.repeat(32) }
-    await writeFile(override, JSON.stringify({ services: { starling: { volumes, environment } } }))
+    const resolver = { volumes: [`${directory}/run/names:/run/starling/names:ro`] }
+    await writeFile(
+      override,
+      JSON.stringify({ services: { starling: { volumes, environment }, resolver } }),
+    )
     const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url).pathname
     const cluster = new ComposeCluster({ docker, project: `${name}-host`, image, file })
     const compose = (...words: readonly string[]) => cluster.compose('--file', override, ...words)
@@ -270,6 +274,7 @@ describe('the image', () => {
       const before = await claimed(await only(cluster, 'starling'))
       assert.deepEqual((await readdir(join(directory, 'run'))).sort(), [
         'cni.sock',
+        'names',
         'starling.sock',
       ])
       const gateway = await ip(`-n ${namespace} -o -4 address show dev starling0`)
