@@ -70,7 +70,7 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
   const memoryAfter = async (start: () => Promise<void>): Promise<number> => {
     await start()
     await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
-    await pause(quick ? 0 : 15_000)
+    await pause(quick ? 0 : 30_000)
     return withDescendants(host.agentPid ?? 0).reduce((sum, pid) => sum + memoryMb(pid).own, 0)
   }
   const emptyMb: number[] = []

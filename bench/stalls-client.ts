@@ -19,8 +19,9 @@ const [kind, target = '', ...words] = process.argv.slice(2)
 const lookupTimeoutMs = 5_000
 const responses = new EventEmitter().setMaxListeners(0)
 const socket = createSocket('udp4', (bytes) => {
-  const { id, answers = [] } = dnsPacket.decode(bytes)
-  if (answers.length > 0) responses.emit(`${id}`)
+  const { id, questions, answers = [] } = dnsPacket.decode(bytes)
+  if (answers.length === 0) throw new Error(`request ${id} did not find ${questions?.[0]?.name}`)
+  responses.emit(`${id}`)
 })
 let count = 0
 

@@ -1,13 +1,15 @@
 /** Measures how long containers wait for names and addresses while the agent is busy with a large cluster. */
 
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import { startAgentWithDns } from '../simulations/lab/dns.ts'
+import { dnsperf, startAgentWithDns } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
+import { requirePackages } from '../simulations/lab/programs.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
 import { CrowdNodes, nameOf } from './crowd-nodes.ts'
@@ -29,6 +31,7 @@ async function measure(
   { hosts, observer }: Cluster,
   { quick, print, program }: BenchmarkOptions,
 ): Promise<Figure[]> {
+  requirePackages(['dnsperf'])
   const [host] = hosts
   if (!host) throw new Error('the cluster has two hosts')
   const [size, outages] = quick ? [64, 1] : [4_096, 5]
@@ -104,6 +107,13 @@ async function startClients(host: LabHost, nodes: CrowdNodes) {
   const names = [...nodes.played.keys()]
     .filter((index) => !nodes.lost.includes(index))
     .map((index) => `${nameOf(index, 0)}.starling.internal`)
+  // The agent is in sync before it has written all the resolver's files.
+  const file = join(host.directory, 'queries')
+  await writeFile(file, names.map((name) => `${name} A\n`).join(''))
+  await until('the resolver knows all names', async () => {
+    const { sent, answered } = await dnsperf(container, gateway, { file, seconds: 1, open: 20 })
+    return sent >= names.length && answered === sent
+  })
   const taken = { lookup: [] as Span[], ADD: [] as Span[] }
   const start = (namespace: string, into: Span[], words: readonly string[]) =>
     LineBasedProcess.startInNamespace(

@@ -34,7 +34,7 @@ static volatile sig_atomic_t child, is_stopping;
 static void stop(int signal) {
     (void)signal;
     is_stopping = 1;
-    if (child > 0) kill(child, SIGTERM);
+    if (child > 0) kill(child, SIGINT);
     else _exit(128 + SIGTERM);
 }
 

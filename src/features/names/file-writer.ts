@@ -82,7 +82,7 @@ export class FileWriter {
     }
     this.#nextRunAt = clock.now() + pauseMs
     if (writesOthers && this.#changed.size > 0 && !this.#isClosed)
-      this.#cancelRun = clock.schedule(this.#nextRunAt, this.#run)
+      this.#cancelRun = clock.schedule(clock.now() + 1, this.#run)
   }
 
   /** Returns true if nothing is left to write. */
@@ -126,8 +126,10 @@ export class FileWriter {
     const pending = new Set(this.#isClosed ? [] : docker?.pendingAddresses)
     const containers = names.containers.flatMap((leases): LeasedContainer | [] => {
       const container = describeContainer(leases)
-      if (!leases.some(({ address }) => pending.has(address.text)))
-        return container.declaration || container.domain || container.dockerAliases ? container : []
+      // A container that is not listed would have to wait for Docker, as a possible newcomer.
+      const isListed =
+        docker || container.declaration || container.domain || container.dockerAliases
+      if (!leases.some(({ address }) => pending.has(address.text))) return isListed ? container : []
       const kind = view.declaredNetworks?.expectedKindOf(leases[0]) ?? 'plain'
       return { ...container, holds: container.declaration || kind !== 'plain' ? 'all' : 'names' }
     })

@@ -48,6 +48,7 @@ export class ResolverWatch {
   #gateways: readonly Address[] = []
   #answeredAt: number | undefined
   #startedId: string | undefined
+  #announced = ''
 
   constructor(context: DaemonContext, directory: string) {
     this.#context = context
@@ -62,7 +63,8 @@ export class ResolverWatch {
     if (texts === this.#gateways.map(({ text }) => text).join()) return
     this.#gateways = gateways
     this.id = isResolverManaged ? '' : `${statSync(program).mtimeMs} ${texts}`
-    this.#announceListeners()
+    // A resolver of our own must have its sockets first, or the host would refuse the queries.
+    if (isResolverManaged) this.#announceListeners()
   }
 
   /** Needs `self.json` with the present `id`, without which a new resolver would end at once. */
@@ -79,10 +81,8 @@ export class ResolverWatch {
     // Our own sockets share their port, so only another program's prevent this.
     const error = this.status ? undefined : await this.#findBindError('shared')
     const isBlocked = error?.code === 'EADDRINUSE'
-    if (isBlocked !== this.isBlocked) {
-      this.isBlocked = isBlocked
-      this.#announceListeners()
-    }
+    this.isBlocked = isBlocked
+    this.#announceListeners()
     // A bridge without its address is another problem.
     if (error) this.#answeredAt = clock.now()
     const isSilent = clock.now() - this.#answeredAt > silentMsMax
@@ -91,13 +91,13 @@ export class ResolverWatch {
   }
 
   #announceListeners(): void {
-    const listeners = this.#gateways.map((each) =>
+    const listeners = (this.isBlocked ? [] : this.#gateways).map((each) =>
       isResolverManaged ? clusterNameserverByFamily[each.family] : each,
     )
-    this.#context.deliver({
-      type: 'dns-listeners-changed',
-      listeners: this.isBlocked ? [] : listeners,
-    })
+    const texts = JSON.stringify(listeners.map(({ text }) => text))
+    if (texts !== this.#announced)
+      this.#context.deliver({ type: 'dns-listeners-changed', listeners })
+    this.#announced = texts
   }
 
   async #ask({ text: host }: Address): Promise<ResolverStatus | undefined> {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
-import { rcode } from '../../../src/features/names/message.ts'
+import { rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import { parseAddressOrThrow } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import {
@@ -165,8 +165,47 @@ it("lets no search domain complete one of the asker's names, and leaves the name
   for (const name of ['old.lan', 'nas.laN', 'OLD.LAN']) assert.equal(await ask(name), 'forwarded')
   assert.deepEqual(
     forwarded.queries.map((each) => packet.decode(each).questions?.[0]?.name),
-    ['old.lan', 'nas.lan', 'OLD.LAN'],
+    ['old.lan', 'nas.laN', 'OLD.LAN'],
   )
+})
+
+it('tries each search domain that may have completed a name', async () => {
+  const { responder, client, files } = createDnsResponderFixture(sampleDnsNameList)
+  const searchDomains = ['example.com', 'corp.example.com']
+  files.directory.load('self.json', JSON.stringify({ ...files.directory.self, searchDomains }))
+  for (const name of ['old.example.coM', 'old.corp.example.coM']) {
+    const query = packet.encode({ questions: [{ name, type: 'A' }] })
+    const response = await responder.respond(query, client, 'udp')
+    assert.equal(response && rcodeOf(response), rcode.nxDomain)
+  }
+})
+
+it("keeps a search domain's mark in the question, and out of the answers", async () => {
+  const { decoded, forwarded } = createDnsResponderFixture(sampleDnsNameList)
+  forwarded.response = packet.encode({
+    type: 'response',
+    questions: [{ name: 'nas.laN', type: 'A' }],
+    answers: [
+      { name: 'nas.laN', type: 'CNAME', data: 'disk.laN' },
+      { name: 'disk.laN', type: 'A', data: '192.0.2.9' },
+    ],
+  })
+  const { questions, answers } = await decoded('nas.laN', 'A')
+  assert.equal(questions?.[0]?.name, 'nas.laN')
+  assert.deepEqual(
+    answers?.flatMap((each) => [each.name, 'data' in each && each.data]),
+    ['nas.lan', 'disk.lan', 'disk.lan', '192.0.2.9'],
+  )
+})
+
+it('forwards the root, and finds nothing under names with an empty part', async () => {
+  const { responder, client, files } = createDnsResponderFixture(sampleDnsNameList)
+  files.directory.load('services', '172.31.255.7 db.shop\n')
+  for (const name of ['.', 'tasks', 'laN', 'starling.internal'])
+    assert.ok(
+      await responder.respond(packet.encode({ questions: [{ name, type: 'A' }] }), client, 'udp'),
+    )
+  assert.deepEqual(files.directory.services.find(''), [])
 })
 
 it('gives tasks.NAME to a public domain of that name, and else to the containers', async () => {

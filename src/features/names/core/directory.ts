@@ -61,8 +61,9 @@ export class Directory {
   readonly inDocker = (network: string, name: string) =>
     this.#docker.byName.get(`${network} ${name}`) ?? []
   readonly dockerEndpointAt = (address: string) => this.#docker.byAddress.get(address)
-  /** Returns the marked search domain that has completed the name, with its first dot. */
-  readonly searchDomainIn = (name: string) => this.#own.domains.find((each) => name.endsWith(each))
+  /** Returns the marked search domains that may have completed the name, each with its first dot. */
+  readonly searchDomainsIn = (name: string) =>
+    this.#own.domains.filter((each) => name.endsWith(each))
   readonly isInFileOf = (project: string, words: readonly string[]) =>
     words.some((word) => this.#own.projectNames.get(project)?.includes(word))
   /** True if Docker answers the name with some Compose container on starling's network. */

@@ -42,8 +42,8 @@ export function answer(query: Query, written: string, type: string | undefined):
   const address = parseReverseName(name)
   if (address) return answerReverse(query, address)
   // A search domain must not turn one of the asker's own names into a machine of the LAN.
-  const domain = query.directory.searchDomainIn(written)
-  if (domain && answerShortName(query, without(domain))) return unknown
+  const domains = query.directory.searchDomainsIn(written)
+  if (domains.some((each) => answerShortName(query, without(each)))) return unknown
   // Docker too forwards other types, so that a mail server finds the records of its own host name.
   const isAnswered = type === 'A' || type === 'AAAA' || (type === 'MX' && query.asker.declaration)
   return (isAnswered && answerShortName(query, name)) || outside

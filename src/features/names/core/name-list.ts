@@ -32,7 +32,7 @@ export function parseDnsNameLine(line: string): { addresses: Address[]; names: s
 
 /** Adds the lines that have `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`. */
 export function linesContainingWord(list: string, word: string, lines: string[] = []): string[] {
-  for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
+  for (let at = word ? list.indexOf(word) : -1; at >= 0; at = list.indexOf(word, at + 1)) {
     const isStart = word.startsWith('.') || isSeparator(list[at - 1])
     if (!isStart || !isSeparator(list[at + word.length])) continue
     const start = list.lastIndexOf('\n', at) + 1

@@ -15,16 +15,19 @@ export function followFiles(directory: Directory, onChange: () => void): void {
   const loadSlice = (): void => {
     const until = performance.now() + sliceMs
     for (const file of waiting) {
-      if (performance.now() > until) return void setImmediate(loadSlice)
+      if (performance.now() > until) break
       waiting.delete(file)
       load(file)
     }
+    if (waiting.size > 0) setImmediate(loadSlice)
+    onChange()
   }
   watch('.', (_, file) => {
     if (!file || !fileNamePattern.test(file)) return
-    if (file.endsWith('.json')) load(file)
-    else if (waiting.add(file).size === 1) loadSlice()
-    onChange()
+    if (waiting.size === 0) setImmediate(loadSlice)
+    // The files keep the order of their last writes, because `self.json` releases the queries that wait for others.
+    waiting.delete(file)
+    waiting.add(file)
   })
   for (const file of readdirSync('.')) if (fileNamePattern.test(file)) load(file)
   onChange()

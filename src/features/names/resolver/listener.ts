@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createServer, type ListenOptions, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Family } from '../../../core/ip/address.ts'
-import { type DnsTransport, frameForTcp, readTcpMessages } from '../message.ts'
+import * as dns from '../message.ts'
 import { FairLimit } from './fair-limit.ts'
 
 export interface DnsResponder {
@@ -14,7 +14,7 @@ export interface DnsResponder {
   respond(
     query: Buffer,
     client: string,
-    transport: DnsTransport,
+    transport: dns.DnsTransport,
   ): Buffer | undefined | Promise<Buffer | undefined>
 }
 
@@ -34,11 +34,16 @@ export interface Sockets {
   readonly tcp: ListenOptions | { readonly fd: number }
 }
 
-/** Resolves with a function that returns true while no query is under way. */
-export async function listenForDns(
-  sockets: Sockets,
-  responder: DnsResponder,
-): Promise<() => boolean> {
+export interface Listener {
+  /** True while no query is under way. */
+  isIdle(): boolean
+  /** Leaves new queries in the sockets. */
+  stopReading(): void
+  /** Answers the queries under way with a failure, after which clients ask again at once. */
+  giveUp(): void
+}
+
+export async function listenForDns(sockets: Sockets, responder: DnsResponder): Promise<Listener> {
   const { family } = sockets
   const udp = createSocket({
     type: `udp${family}`,
@@ -46,15 +51,15 @@ export async function listenForDns(
     // Skip the default address lookup, which would delay each response by one turn of the event loop.
     lookup: (address, _, found) => found(null, address, family),
   })
-  let lateResponses = 0
+  const pending = new Set<() => void>()
   udp.on('message', (query, { address, port }) => {
     if (port === 0 || udp.getSendQueueCount() > maxQueuedResponses) return
     const response = responder.respond(query, address, 'udp')
     if (!(response instanceof Promise)) return response && udp.send(response, port, address)
-    lateResponses += 1
+    const fail = () => udp.send(toServerFailure(query), port, address)
+    pending.add(fail)
     void response.then((late) => {
-      lateResponses -= 1
-      if (late) udp.send(late, port, address)
+      if (pending.delete(fail) && late) udp.send(late, port, address)
     })
   })
   const connections = new FairLimit(256)
@@ -74,8 +79,21 @@ export async function listenForDns(
   tcp.listen(sockets.tcp)
   await Promise.all(bound)
   for (const each of [udp, tcp]) each.on('error', ignoreError)
-  return () => lateResponses === 0 && connections.isIdle
+  return {
+    isIdle: () => pending.size === 0 && connections.isIdle,
+    stopReading() {
+      tcp.close()
+      // Node has no public way to stop reading a UDP socket and still send on it.
+      for (const key of Object.getOwnPropertySymbols(udp)) Reflect.get(udp, key)?.handle?.recvStop()
+    },
+    giveUp() {
+      for (const fail of pending) fail()
+    },
+  }
 }
+
+const toServerFailure = (bytes: Buffer): Buffer =>
+  dns.encodeFailure(dns.decodeQuery(bytes) as dns.DnsQuery, dns.rcode.servFail)
 
 /**
  * Serves one TCP connection. Responds out of order, so that a slow query does not delay the next (RFC 7766, 6.2.1.1).
@@ -89,12 +107,12 @@ async function serveConnection(
   const answer = async (query: Buffer): Promise<void> => {
     const response = await responder.respond(query, client, 'tcp')
     if (!response) return void socket.destroy()
-    await new Promise((written) => socket.write(frameForTcp(response), written))
+    await new Promise((written) => socket.write(dns.frameForTcp(response), written))
   }
   const inFlight = new Set<Promise<unknown>>()
   // `destroyOnReturn: false` keeps the socket open after the loop ends. A client may close its sending side and still
   // wait for the responses.
-  for await (const query of readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
+  for await (const query of dns.readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
     if (socket.destroyed) return
     const answering: Promise<unknown> = answer(query).then(() => inFlight.delete(answering))
     inFlight.add(answering)

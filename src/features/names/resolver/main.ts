@@ -16,14 +16,15 @@ import { Directory } from '../core/directory.ts'
 import { dnsListenPort as port, resolverIdVariable } from '../core/files.ts'
 import { followFiles } from './file-follower.ts'
 import { Forwarder } from './forwarder.ts'
-import { listenForDns } from './listener.ts'
+import { type Listener, listenForDns } from './listener.ts'
 import { NameResponder } from './responder.ts'
 
 const nobody = 65_534
 const firstInheritedFd = 3
 /** A successor that binds its own sockets needs this long to start. */
 const handOverMs = 1_000
-const drainMsMax = 2_000
+/** New queries may wait meanwhile, and then for the successor's start. */
+const drainMsMax = 600
 /** Keeps the socket's holder from starting us again. */
 const notWantedExitCode = 3
 
@@ -31,15 +32,19 @@ const [path = '.', ...addresses] = process.argv.slice(2)
 const { LISTEN_FDS, [resolverIdVariable]: id = '' } = process.env
 const directory = new Directory()
 const responder = new NameResponder({ directory, forwarder: new Forwarder(clock, 53), clock, id })
-let idleChecks: readonly (() => boolean)[] = []
+let listeners: readonly Listener[] = []
 
 // The middle tier of V8's compilers takes 2.5 MB, and gains nothing here.
 setFlagsFromString('--no-maglev')
 process.title = 'starling-resolver'
 // The agent that reads our errors may have gone.
 process.stderr.on('error', () => undefined)
-for (const signal of ['SIGTERM', 'SIGINT'])
-  process.on(signal, () => void stop({ afterMs: 0, exitCode: 0 }))
+// The holder sends SIGINT, because its sockets end with us. After SIGTERM, a successor inherits them.
+process.on('SIGINT', () => void stop({ afterMs: 0, exitCode: 0 }))
+process.on('SIGTERM', () => {
+  if (LISTEN_FDS) for (const each of listeners) each.stopReading()
+  void stop({ afterMs: 0, exitCode: 0 })
+})
 if (id && !existsSync(path)) process.exit(notWantedExitCode)
 process.chdir(path)
 // Sockets share a port only if the same user has made them, so they come before the change of user.
@@ -53,7 +58,7 @@ const starting = addresses.slice(0, inherited || undefined).map((host, at) => {
 })
 // No query is read before the next turn of the event loop.
 void Promise.all(starting).then((all) => {
-  idleChecks = all
+  listeners = all
   dropPrivileges()
   let hasServed = id !== ''
   followFiles(directory, () => {
@@ -65,20 +70,20 @@ void Promise.all(starting).then((all) => {
 })
 
 function dropPrivileges(): void {
-  try {
-    process.setgroups?.([])
-    process.setgid?.(nobody)
-    process.setuid?.(nobody)
-  } catch (thrown) {
-    // Whoever has started a process that may not change its user has already dropped its capabilities.
-    if (!['EPERM', 'EINVAL'].includes(errorCodeOf(thrown))) throw thrown
-  }
+  for (const step of [() => process.setgroups?.([]), process.setgid, process.setuid])
+    try {
+      step?.(nobody)
+    } catch (thrown) {
+      // Whoever has started a process that may not change its user has already dropped its capabilities.
+      if (!['EPERM', 'EINVAL'].includes(errorCodeOf(thrown))) throw thrown
+    }
 }
 
 /** Goes on answering until no query is under way. */
 async function stop({ afterMs, exitCode }: Record<'afterMs' | 'exitCode', number>): Promise<void> {
   const from = clock.now() + afterMs
-  const isIdle = () => clock.now() >= from && idleChecks.every((each) => each())
+  const isIdle = () => clock.now() >= from && listeners.every((each) => each.isIdle())
   await pollUntil(clock, isIdle, { everyMs: 1, withinMs: afterMs + drainMsMax })
+  for (const each of listeners) each.giveUp()
   process.exit(exitCode)
 }

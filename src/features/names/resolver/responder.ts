@@ -93,16 +93,14 @@ export class NameResponder implements DnsResponder {
     own: Buffer | false,
   ) {
     const { forwarder, directory, clock } = this.#deps
-    const bytes = Buffer.from(sent.bytes)
-    // The client would show a search domain's mark in the canonical name.
-    for (let at = dns.dnsHeaderLength; at < query.questionEnd - 4; at += 1)
-      if (/[A-Z]/.test(String.fromCharCode(bytes[at] ?? 0)) && directory.searchDomainIn(query.name))
-        bytes[at] = (bytes[at] ?? 0) | 0x20
-    const forwarding = forwarder.forward({ ...sent, bytes }, upstream)
+    const forwarding = forwarder.forward(sent, upstream)
     const response = await Promise.race([forwarding, ...(own ? [sleep(clock, yieldMs)] : [])])
     if (own && (!response || dns.rcodeOf(response) !== dns.rcode.noError)) return own
     if (!response) return dns.encodeFailure(query, dns.rcode.servFail)
-    return sent.transport === 'udp' ? dns.truncateIfTooLong(query, response) : response
+    // The client would show a search domain's mark in the canonical name.
+    const isMarked = query.type?.startsWith('A') && directory.searchDomainsIn(query.name).length > 0
+    const plain = isMarked ? dns.withLowerCaseAnswers(response) : response
+    return sent.transport === 'udp' ? dns.truncateIfTooLong(query, plain) : plain
   }
 }
 

@@ -127,6 +127,16 @@ test('hosts with only Docker and the image', (t) =>
         act,
       )
 
+    /** nslookup sends its query once, and gives up after two seconds. */
+    const withoutLostLookup = async (act: () => Promise<unknown>) => {
+      const lookUp = 'nslookup -type=a -retry=1 -timeout=2 one.shop.starling.internal 169.254.83.53'
+      const asking = h2.sh(`docker exec two sh -c 'until [ -e /tmp/done ]; do
+        { ${lookUp} > /dev/null 2>&1; echo $?; } & : > /tmp/started; usleep 50000; done; wait'`)
+      await eventually(h2, 'docker exec two ls /tmp/started')
+      await act().finally(() => h2.sh('docker exec two touch /tmp/done'))
+      assert.deepEqual(new Set((await asking).split('\n')), new Set(['0']))
+    }
+
     await t.test('change a setting, and take a bad one back', async () => {
       await withoutLoss(async () => {
         await h1.sh(containersGuide('Run commands'))
@@ -146,7 +156,7 @@ test('hosts with only Docker and the image', (t) =>
         await deriveImage(host, 'new')
         await deriveImage(host, 'broken', 'throw new Error("a defect")')
       })
-      await withoutLoss(() =>
+      const upgradeBoth = () =>
         onBoth(async (host) => {
           const old = await host.sh(container)
           assert.match(await host.sh(`${upgrade('new')} --dry-run`), /would replace the container/)
@@ -165,8 +175,8 @@ test('hosts with only Docker and the image', (t) =>
             /starling-(?!resolver$)/m,
           )
           assert.match(await host.sh(`${container}-resolver`), / starling:new$/)
-        }),
-      )
+        })
+      await withoutLoss(() => withoutLostLookup(upgradeBoth))
     })
 
     await t.test('refuse where the package runs the agent', async () => {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import {
   dig,
@@ -256,6 +257,37 @@ test('names', (t) =>
         assert.equal(answered, sent)
       },
     )
+
+    await t.test('outside are not lost when a busy resolver restarts', async () => {
+      const server = `const socket = dgram.createSocket('udp4', (bytes, { port, address }) => {
+          bytes[2] |= 0x80
+          setTimeout(() => socket.send(bytes, port, address), 100)
+        }).bind(5300, () => console.log('ready'))
+        process.stdin.resume().on('end', process.exit)`
+      const slow = await LineBasedProcess.startInNamespace(outside.namespace, [
+        process.execPath,
+        '-e',
+        server,
+      ])
+      await runShellCommand(
+        outside,
+        `nft 'table ip slow { chain in { type nat hook prerouting priority 0;
+        udp dport 53 @th,168,32 0x${Buffer.from('slow').toString('hex')} redirect to 5300; }; }'`,
+      )
+      const file = join(lab.directory, 'slow')
+      await writeFile(file, 'slow.test A\n')
+      const asking = dnsperf(near.container, common4, {
+        file,
+        seconds: 4,
+        open: 200,
+        more: ['-Q', '100', '-t', '2'],
+      })
+      await pause(1_000)
+      process.kill(await resolverPidOf(h1), 'SIGTERM')
+      const { sent, answered } = await asking.finally(() => slow.stop())
+      assert.ok(sent > 100)
+      assert.equal(answered, sent)
+    })
 
     await t.test("leave the host's other packets alone, whatever bytes they carry", async () => {
       using server = await listenAndRecordSourceAddresses(near.container)
