@@ -83,9 +83,12 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/image/runtimes/other-tools.test.ts', 11],
   ['test/features/compose/runtimes/names.test.ts', 7],
   ['test/e2e/underlays.test.ts', 12],
+  ['test/features/services/e2e/removal.test.ts', 12],
   ['test/features/compose/runtimes/sequences.test.ts', 12],
   ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],
   ['test/runtimes/host-changes/removal.test.ts', 13],
+  ['test/e2e/drawn-firewalls/sequences.test.ts', 13],
+  ['test/features/names+policy+services/e2e/oldest-nft.test.ts', 9],
 ])
 
 export interface Division {
