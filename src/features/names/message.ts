@@ -110,20 +110,6 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
 
 export const encodeFailure = (query: DnsQuery, code: number): Buffer => encode(query, { code })
 
-/** The question keeps its case, because some clients compare it exactly. */
-export function withLowerCaseAnswers(response: Buffer): Buffer {
-  try {
-    const decoded = packet.decode(response)
-    for (const each of decoded.answers ?? []) {
-      each.name = each.name.toLowerCase()
-      if (each.type === 'CNAME') each.data = each.data.toLowerCase()
-    }
-    return decoded.answers?.length ? packet.encode(decoded) : response
-  } catch {
-    return response
-  }
-}
-
 /** A truncated response makes the client ask again over TCP. */
 export const truncateIfTooLong = (query: DnsQuery, response: Buffer): Buffer =>
   response.length <= udpLimitOf(query)

@@ -180,24 +180,6 @@ it('tries each search domain that may have completed a name', async () => {
   }
 })
 
-it("keeps a search domain's mark in the question, and out of the answers", async () => {
-  const { decoded, forwarded } = createDnsResponderFixture(sampleDnsNameList)
-  forwarded.response = packet.encode({
-    type: 'response',
-    questions: [{ name: 'nas.laN', type: 'A' }],
-    answers: [
-      { name: 'nas.laN', type: 'CNAME', data: 'disk.laN' },
-      { name: 'disk.laN', type: 'A', data: '192.0.2.9' },
-    ],
-  })
-  const { questions, answers } = await decoded('nas.laN', 'A')
-  assert.equal(questions?.[0]?.name, 'nas.laN')
-  assert.deepEqual(
-    answers?.flatMap((each) => [each.name, 'data' in each && each.data]),
-    ['nas.lan', 'disk.lan', 'disk.lan', '192.0.2.9'],
-  )
-})
-
 it('forwards the root, and finds nothing under names with an empty part', async () => {
   const { responder, client, files } = createDnsResponderFixture(sampleDnsNameList)
   files.directory.load('services', '172.31.255.7 db.shop\n')

@@ -92,15 +92,12 @@ export class NameResponder implements DnsResponder {
     upstream: Upstream,
     own: Buffer | false,
   ) {
-    const { forwarder, directory, clock } = this.#deps
+    const { forwarder, clock } = this.#deps
     const forwarding = forwarder.forward(sent, upstream)
     const response = await Promise.race([forwarding, ...(own ? [sleep(clock, yieldMs)] : [])])
     if (own && (!response || dns.rcodeOf(response) !== dns.rcode.noError)) return own
     if (!response) return dns.encodeFailure(query, dns.rcode.servFail)
-    // The client would show a search domain's mark in the canonical name.
-    const isMarked = query.type?.startsWith('A') && directory.searchDomainsIn(query.name).length > 0
-    const plain = isMarked ? dns.withLowerCaseAnswers(response) : response
-    return sent.transport === 'udp' ? dns.truncateIfTooLong(query, plain) : plain
+    return sent.transport === 'udp' ? dns.truncateIfTooLong(query, response) : response
   }
 }
 

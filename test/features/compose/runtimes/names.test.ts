@@ -107,7 +107,7 @@ test('the names of a project', (t) =>
         assert.match(await shop.exec(host, 'web', 'getent ahosts db.lan'), /^192\.0\.2\.50 /)
         assert.match(
           await shop.exec(host, 'web', 'getent ahosts nas'),
-          /^192\.0\.2\.50 .* nas\.lan\n/,
+          /^192\.0\.2\.50 .* nas\.lan\n/i,
         )
       }
     })

@@ -29,7 +29,7 @@ const flags =
 const webs = ['api', 'db', 'mail', 'proxy']
 const runningContainers = "docker ps --format '{{.Names}}' | sort | xargs"
 const allContainers = "docker ps -a --format '{{.Names}}' | sort | xargs"
-const everyContainer = `${webs.join(' ')} starling`
+const everyContainer = `${webs.join(' ')} starling starling-resolver`
 
 /** Starts a line in the background, in a container named `launcher`, and returns as soon as `condition` holds. */
 const startAndWaitFor = (line: string, condition: string): string =>
@@ -124,7 +124,7 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
           `docker exec starling sh -c 'echo "mistake: 1" >> /etc/starling/starling.yaml'`,
         )
         await host.boot()
-        assert.equal(await host.sh(runningContainers), 'starling')
+        assert.equal(await host.sh(runningContainers), 'starling starling-resolver')
         await assertClosed()
         assert.ok(await canPingAddress(neighbour, 'fd00:1::1'), 'the host itself answers')
         await assert.rejects(host.sh(`${starling} status`), /see docker logs starling/)
@@ -158,7 +158,7 @@ for (const kind of ['Docker 20.10', 'ufw'] as const)
         await host.sh("docker exec starling sh -c 'kill -STOP -1'")
         await host.sh(`${second.start}; docker kill starling-setup; wait`)
         await host.boot()
-        assert.match(await host.sh(runningContainers), new RegExp(`^${everyContainer}`))
+        assert.equal((await host.sh(runningContainers)).replace('-previous', ''), everyContainer)
         assert.match(await host.sh(second.line), /restored the container from before/)
         assert.equal(await host.sh(`${image}; ${allContainers}`), `starling:2\n${everyContainer}`)
       })
