@@ -25,6 +25,7 @@ const pastTense = {
   restore: 'restored',
   run: 'ran',
   start: 'started',
+  stop: 'stopped',
   write: 'wrote',
 } as const
 

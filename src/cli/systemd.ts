@@ -116,7 +116,7 @@ const resolverStart: Change = {
 /** The resolver's service ends with its socket. */
 const resolverStop: Change = {
   subject: 'service',
-  action: ['run', `systemctl stop ${resolverSocket}`],
+  action: ['stop', resolverSocket],
   run: () => runServiceCommand(['systemctl', 'stop', resolverSocket], 'stop'),
 }
 

@@ -78,7 +78,7 @@ describe('the image', () => {
       [
         ['cat', 'sh'],
         ['env', 'ip', 'wireguard-go'],
-        ['node', 'starling'],
+        ['node', 'starling', 'starling-holder'],
       ],
     )
     assert.ok(packages?.includes('netlink'), `${packages}`)

@@ -41,7 +41,10 @@ async function testPods(t: TestContext, lab: Lab): Promise<void> {
   const pod = await startContainer(node, 'K8S_POD_NAMESPACE=shop;K8S_POD_NAME=db;K8S_POD_UID=db')
 
   const client = await startContainer(other, inJob('shop'))
-  const connections = await connect(client, pod, ['tcp', 'udp', 'one-way'])
+  const twoWay = await connect(client, pod, ['tcp', 'udp'])
+  // A stream whose few answers pass before the fast path has its rules never gets onto it.
+  await waitUntilOffloaded(hosts, twoWay)
+  const connections = [...twoWay, ...(await connect(client, pod, ['one-way']))]
 
   await t.test('it works on a host with 1,021 ports, and nft can list them', async () => {
     // Ports without a container behind them cost the emulator least.
