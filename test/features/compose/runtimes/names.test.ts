@@ -1,5 +1,5 @@
 /**
- * Looks names up while the agent and the resolver come and go, and beside namesakes. `DOWN_SECONDS=600` keeps the agent
+ * Looks names up while the agent and the resolver come and go, and beside namesakes. `DOWN_MINUTES=10` keeps the agent
  * stopped for longer.
  */
 
@@ -11,7 +11,7 @@ import { ComposeLab, formCluster, lanNamesake, outsideAddress } from './hosts.ts
 import { assertNoLookupLost, caddy, clients, lookUp } from './lookups.ts'
 import { addressOf, idle, ProjectFolder } from './operator.ts'
 
-const downSeconds = Number(process.env.DOWN_SECONDS ?? 15)
+const downMinutes = Number(process.env.DOWN_MINUTES ?? 0)
 const withGo = { volumes: ['/root/caddy:/caddy:ro'] }
 const forAll = (address: string) => clients.map(() => address)
 
@@ -37,11 +37,20 @@ test('the names of a project', (t) =>
     const ready = 'starling status --wait'
 
     await t.test('outlive a restart, an upgrade, a crash and a stop of the agent', async (t) => {
-      const slowestMs = await assertNoLookupLost(web, expected, () =>
-        h2.sh(`systemctl restart starling; starling set logLevel=debug
+      // The lab ends a command after two minutes.
+      const scripts = [
+        `systemctl restart starling; starling set logLevel=debug
           systemctl kill -s KILL starling; sleep 2; systemctl start starling; ${ready}
-          systemctl stop starling; sleep ${downSeconds}; systemctl start starling; ${ready}`),
-      )
+          systemctl stop starling; sleep 15`,
+        ...Array.from({ length: downMinutes }, () => 'sleep 60'),
+        `systemctl start starling; ${ready}`,
+      ]
+      let slowestMs = 0
+      for (const script of scripts)
+        slowestMs = Math.max(
+          slowestMs,
+          await assertNoLookupLost(web, expected, () => h2.sh(script)),
+        )
       t.diagnostic(`the slowest lookup took ${slowestMs} ms`)
     })
 
