@@ -21,7 +21,7 @@ export interface NetworkDeclaration {
   readonly links?: readonly (readonly [alias: string, target: string])[] | undefined
   /** True if the container has resolvers of its own for outside names. */
   readonly hasOwnDns?: true | undefined
-  /** Those resolvers, if the host can ask them in the container's place. */
+  /** The container's own DNS servers. Set only if our resolver can forward to them from the host. */
   readonly forwardTo?: readonly string[] | undefined
   /** The container's search domains. */
   readonly search?: readonly string[] | undefined

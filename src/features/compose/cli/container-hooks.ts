@@ -159,7 +159,7 @@ export class ContainerHooks implements ProxyHooks {
     this.#deps.declare(joinDeclarations(this.#undeclared.splice(0))),
   )
 
-  /** As in Docker, a container that shares another one's network also shares its resolv.conf and its hosts. */
+  /** With `network_mode: container:NAME`, Docker shares that container's resolv.conf and hosts file, so we do too. */
   #filesOfNetworkOwner(definition: ContainerDefinition): NewContainer['files'] {
     const { docker, directory } = this.#deps
     const [, owner = ''] = /^container:(.*)/.exec(definition.HostConfig.NetworkMode) ?? []

@@ -1,4 +1,4 @@
-/** What the resolver knows: the agent's files, indexed by name and by asker. */
+/** Indexes the agent's files for the resolver, by name and by client address. */
 
 import { isInternalOnly } from '../../../core/addresses/declared-networks.ts'
 import { markSearchDomain } from '../../../core/addresses/dns-names.ts'
