@@ -117,6 +117,11 @@ export class ManagedNftTable {
     const counts = await Promise.all(
       whole.map((objects, at) => this.#listSetsWithCounters(objects, at)),
     )
+    const unchanged = await Promise.all(
+      whole.map(
+        ({ sets }, at) => intact[at] ?? findUnchangedLargeSets(this.#names[at] ?? '', sets),
+      ),
+    )
     const refill = this.#buildScript(whole, (name, objects, at) => {
       const listing = listings[at]
       if (listing === undefined) return scriptToReplaceTable(name, objects)
@@ -124,7 +129,7 @@ export class ManagedNftTable {
         name,
         listing,
         withCurrentPacketCounters(objects, counts[at] ?? new Map()),
-        intact[at] ?? [],
+        unchanged[at] ?? [],
       )
     })
     await this.#commit(refill, wanted)
@@ -194,6 +199,30 @@ const countIntervals = memoized(({ sets, parts = [] }: NftTableObjects): number 
   ),
 )
 
+/** Below this range a refill is harmless, and above it nft needs too much memory for a listing. */
+const comparedElements = { min: 256, max: 50_000 } as const
+
+/**
+ * The kernel does not give up its core while it refills a set, which takes 12 ms for 1,000 intervals. Containers'
+ * lookups would wait meanwhile, and they do not wait for a listing.
+ */
+async function findUnchangedLargeSets(
+  table: string,
+  sets: NftTableObjects['sets'],
+): Promise<NftTableObjects['sets']> {
+  const large = sets.filter(({ elements }) => elements.length >= comparedElements.min)
+  const total = sets.reduce((sum, { elements }) => sum + elements.length, 0)
+  if (large.length === 0 || total > comparedElements.max) return []
+  // The rewrite also repairs a table that cannot be listed.
+  const listed = await listSets(table).catch(ignoreRejectedScript)
+  return large.filter(({ name, elements }) => {
+    const found = listed ? listed.get(name) : undefined
+    // nft lists a prefix of one address without its length.
+    const isListed = (each: string) => found?.has(each.replace(/(?<=\.\d+)\/32$|\/128$/, ''))
+    return found?.size === elements.length && elements.every(isListed)
+  })
+}
+
 /** Rethrows unless nft has rejected the script, in which case the caller can try a full rewrite. */
 function ignoreRejectedScript(thrown: unknown): false {
   if (thrown instanceof ProgramExitError) return false
@@ -231,12 +260,13 @@ async function listTable(
 }
 
 /** Reads the sets of a table. Returns undefined if it does not exist. On any other error, rejects with a ProgramError. */
-export async function readTableSets(
+export const readTableSets = (
   name: string,
   table: NftTableDefinition,
-): Promise<NftSetElements | undefined> {
-  const [inet = ''] = kernelTableNames(name, table)
-  const listed = await listTable(inet, { withElements: true })
+): Promise<NftSetElements | undefined> => listSets(kernelTableNames(name, table)[0] ?? '')
+
+async function listSets(table: string): Promise<NftSetElements | undefined> {
+  const listed = await listTable(table, { withElements: true })
   if (listed === undefined) return undefined
   const sets = listed.matchAll(/^\tset (\S+) \{[^{}]*(?:elements = \{([^}]*)\}\s*)?\}/gm)
   return new Map(

@@ -238,6 +238,37 @@ function listening(program: string): void {
 function writing(program: string): void {
   afterEach(tearDown)
 
+  test('a resync refills a large set only if the kernel has other elements', async () => {
+    const { keep, seen } = keeper(program)
+    const elements = ['fd00::/32', 'fd01::1/128'].concat(
+      Array.from({ length: 300 }, (_, at) => `fd02:${(at + 1).toString(16)}::/64`),
+    )
+    const sets = [
+      { name: 'six', type: 'type ipv6_addr; flags interval', elements },
+      {
+        name: 'four',
+        type: 'type ipv4_addr; flags interval',
+        elements: addresses(300).map((each) => `${each}/32`),
+      },
+    ]
+    const contents = { ...contentsWith(), sets: [...contentsWith().sets, ...sets] }
+    const refilled = async () => {
+      await keep(contents, { isResync: true })
+      return seen.scripts.join('').match(/(?<=^flush set inet \S+ )(four|six)/gm)
+    }
+    await keep(contents)
+    const before = listed()
+    assert.equal(await refilled(), null)
+    for (const harm of [
+      `add element ${inet} four { 10.9.9.9 }`,
+      `delete element ${inet} four { 10.0.0.7 }; add element ${inet} four { 10.9.9.9 }`,
+    ]) {
+      nft(harm)
+      assert.deepEqual(await refilled(), ['four'])
+      assert.deepEqual(listed(), before)
+    }
+  })
+
   test('is refilled by a resync without losing a packet or a count', async (t) => {
     const { keep } = keeper(program)
     const socket = createSocket('udp4')
