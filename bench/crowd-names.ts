@@ -6,6 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { dnsperf } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
 import { memoryMb, withDescendants } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -72,6 +73,7 @@ async function measure(cluster: Cluster, plan: Plan) {
         table.push(tableMs)
         // An agent agrees with its peers only once it has their lists.
         while (!(await host.callApi('Status')).convergence.digestsEqual) await pause(pollMs)
+        await untilResolved(host, nodes)
         known.push(monotonicNow() - startedAt)
         const afterStart = rssOf(host)
         await wellOff(host)
@@ -82,6 +84,21 @@ async function measure(cluster: Cluster, plan: Plan) {
     }
   }
   return { plain, table, known, memory, rates }
+}
+
+/** The agent is in sync before it has written all the resolver's files. */
+async function untilResolved(host: LabHost, { played }: CrowdNodes): Promise<void> {
+  const file = join(host.directory, 'first-names')
+  await writeFile(file, played.map((_, at) => `${nameOf(at, 0)}.starling.internal A\n`).join(''))
+  await until(
+    'the resolver knows all hosts',
+    async () => {
+      const [{ gateway = '' } = {}] = (await host.callApi('Status')).claims
+      const { sent, answered } = await dnsperf(host, gateway, { file, seconds: 1, open: 1 })
+      return sent >= played.length && answered === sent
+    },
+    120_000,
+  )
 }
 
 const rssOf = ({ agentPid = 0 }: LabHost): number =>

@@ -3,6 +3,7 @@
 import { declarationOf } from '../../core/addresses/declared-networks.ts'
 import { type ContainerLeases, isPlaceholderLease } from '../../core/addresses/lease.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import { isDeepEqual } from '../../core/step/equal.ts'
 import { memoized } from '../../core/step/memoized.ts'
 import type { AgentView } from '../../core/vocabulary/view.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -36,7 +37,7 @@ export class FileWriter {
   readonly #changed = new Set<NodeId | 'everyone'>(['everyone'])
   /** For each host's file, the fingerprint of what it was made from. */
   readonly #fingerprints = new Map<NodeId, string | undefined>()
-  readonly #written: { docker?: unknown; services?: number } = {}
+  readonly #written: { docker?: unknown; services?: number; self?: SelfFile } = {}
   /** True after a boot, until the first files are complete. */
   #isJoining: boolean
   #nextRunAt = 0
@@ -141,7 +142,9 @@ export class FileWriter {
       projectNames: view.declaredNetworks?.projectNames ?? [],
       containers,
     }
-    write('self.json', `${JSON.stringify(self)}\n`)
+    // Most steps of the agent change nothing here, and comparing is much faster than printing a full host.
+    if (!isDeepEqual(self, this.#written.self)) write('self.json', `${JSON.stringify(self)}\n`)
+    this.#written.self = self
   }
 }
 

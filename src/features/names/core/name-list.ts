@@ -21,14 +21,22 @@ export const formatDnsNameLines = memoized((leases: readonly Lease[]): string[] 
   )
 })
 
+export const parseDnsNameLine = (line: string): { addresses: Address[]; names: string[] } => ({
+  addresses: addressesInDnsNameLine(line),
+  names: namesInDnsNameLine(line),
+})
+
+export const addressesInDnsNameLine = (line: string): Address[] =>
+  (line.split(' ', 1)[0] ?? '')
+    .split(',', maxEntriesPerLine)
+    .flatMap((text) => parseAddressFast(text) ?? [])
+
 /** Ignores unrecognized words, which later versions may add. */
-export function parseDnsNameLine(line: string): { addresses: Address[]; names: string[] } {
-  const [first = '', ...words] = line.split(' ', maxEntriesPerLine + 1)
-  return {
-    addresses: first.split(',', maxEntriesPerLine).flatMap((text) => parseAddressFast(text) ?? []),
-    names: words.filter(isDnsName),
-  }
-}
+export const namesInDnsNameLine = (line: string): string[] =>
+  line
+    .split(' ', maxEntriesPerLine + 1)
+    .slice(1)
+    .filter(isDnsName)
 
 /** Adds the lines that have `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`. */
 export function linesContainingWord(list: string, word: string, lines: string[] = []): string[] {

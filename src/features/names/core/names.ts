@@ -22,9 +22,11 @@ import { DnsRedirector } from './dns-redirector.ts'
 import { formatLine, marks, type SelfFile } from './files.ts'
 import { findLocalAskers } from './local-networks.ts'
 import {
+  addressesInDnsNameLine,
   dnsNameListName,
   formatDnsNameLines,
   linesContainingWord,
+  namesInDnsNameLine,
   parseDnsNameLine,
 } from './name-list.ts'
 
@@ -35,6 +37,9 @@ declare module '../../../core/vocabulary/view.ts' {
 }
 
 export type NameSources = Omit<Names, keyof FeatureStateMachine>
+
+/** The addresses of a full host take 0.4 MB. */
+const recentFilesMax = 4
 
 export const createStateMachine = (context: AgentContext, base: Base): FeatureStateMachine =>
   new Names(context, base)
@@ -47,6 +52,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   readonly #list: PublishedContainerList
   readonly #names = new Map<NodeId, PagedList>()
   readonly #members = new Map<NodeId, PagedList>()
+  readonly #recentlyOwned = new Map<string, ReadonlyMap<string, Address[]>>()
   revision = 0
   #publishedContainers: readonly ContainerLeases[] | undefined
 
@@ -152,7 +158,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   fileOf(node: NodeId): string {
     const wordsByAddresses = new Map<string, string[]>()
     for (const line of allLinesOfList(this.#names.get(node) ?? emptyPagedList))
-      wordsByAddresses.set(line.split(' ', 1).join(), parseDnsNameLine(line).names)
+      wordsByAddresses.set(line.split(' ', 1).join(), namesInDnsNameLine(line))
     for (const line of allLinesOfList(this.#membersOf(node))) {
       const [first = '', project = '', ...rest] = line.split(' ')
       const words = rest.filter((word) => /^[!-+--~]*\/[!-+--~]+$/.test(word))
@@ -161,17 +167,29 @@ class Names implements FeatureStateMachine, ContainerNamesView {
         wordsByAddresses.set(first, [...before, marks.project + project, ...words])
     }
     const superseded = this.#supersededOn(node)
+    const owned = this.#findOwned(node, this.#isHostGone(node) ? [] : [...wordsByAddresses.keys()])
     const lines = Array.from(wordsByAddresses, ([first, words]) => {
       const isSuperseded = superseded.some(
         ([project, end]) => words.includes(project) && words.some((word) => word.endsWith(end)),
       )
-      const { addresses } = parseDnsNameLine(isSuperseded || this.#isHostGone(node) ? '' : first)
-      return formatLine(
-        addresses.filter((each) => this.ownerOf(each) === node),
-        words,
-      )
+      return formatLine((!isSuperseded && owned.get(first)) || [], words)
     })
     return formatLine([], this.#subnetsOf(node)) + lines.join('')
+  }
+
+  /** Reads each line's addresses, and keeps those of the node. Most are the same as in its last file. */
+  #findOwned(node: NodeId, firstWords: readonly string[]): ReadonlyMap<string, Address[]> {
+    const isStable = this.#base.cluster.keptAddressOwners.isEmpty
+    const key = [node, this.#subnetsOf(node)].join()
+    const known = isStable ? this.#recentlyOwned.get(key) : undefined
+    const read = (text: string) =>
+      addressesInDnsNameLine(text).filter((each) => this.ownerOf(each) === node)
+    const owned = new Map(firstWords.map((text) => [text, known?.get(text) ?? read(text)]))
+    this.#recentlyOwned.delete(key)
+    if (isStable) this.#recentlyOwned.set(key, owned)
+    const [oldest = ''] = this.#recentlyOwned.keys()
+    if (this.#recentlyOwned.size > recentFilesMax) this.#recentlyOwned.delete(oldest)
+    return owned
   }
 
   /** Returns the project's word, and the end of the service's, for each copy that another host has replaced. */
