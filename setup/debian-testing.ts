@@ -12,6 +12,7 @@ import { retryDownload } from './download.ts'
 const packages = [
   ...['systemd', 'dbus', 'apt', 'hostname', 'mount', 'iproute2', 'procps', 'nftables', 'iptables'],
   ...['docker.io', 'docker-cli', 'ufw', 'firewalld', 'wireguard-go', 'wireguard-tools'],
+  ...['openssh-server', 'openssh-client'],
 ]
 
 /** Returns the system's root directory, which it downloads on first use. Callers share it, and must not change it. */

@@ -28,6 +28,8 @@ const needs = {
   'musl-tools': ['musl-gcc'],
   nginx: ['nginx'],
   dnsperf: ['dnsperf'],
+  // For starling compose --cluster.
+  'openssh-client': ['ssh', 'ssh-keygen'],
   // For the guide on reverse proxies.
   caddy: ['caddy'],
   haproxy: ['haproxy'],

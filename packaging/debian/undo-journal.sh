@@ -202,7 +202,7 @@ may_need_forwarding() {
 # Removes the files that src/adapters/store/state-files.ts knows from the directory $1.
 remove_state() {
     names='identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|compose-projects'
-    names="$names|compose-[[:alnum:]_.-]+[.](resolv|hosts)|firewall|kubernetes[.]yaml"
+    names="$names|compose-[[:alnum:]_.-]+[.](resolv|hosts|file)|firewall|kubernetes[.]yaml"
     node='12D3Koo[[:alnum:]_]{45}'
     sqlite='(-wal|-shm|-journal)?'
     names="$names|($names|$node)([.][0-9a-f]+)?[.][0-9]+[.]tmp$sqlite|leases([.]unreadable-[0-9]+)?$sqlite"

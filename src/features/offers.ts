@@ -3,7 +3,7 @@
  * is disabled.
  */
 
-import { networksLabelKey } from '../core/addresses/declared-networks.ts'
+import { declarationOf, networksLabelKey } from '../core/addresses/declared-networks.ts'
 import type { PortRange } from '../core/addresses/label-text.ts'
 import type { BridgePort, Lease } from '../core/addresses/lease.ts'
 import type { Label, Workload } from '../core/addresses/workload.ts'
@@ -87,7 +87,9 @@ export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload 
 
 /** True if the agent tracks the container's readiness in `Workload.state`. */
 export const isReadinessTracked = (workload: Workload): boolean =>
-  mayBeServiceBackend(workload) || workload.sharedLabels !== undefined
+  mayBeServiceBackend(workload) ||
+  workload.sharedLabels !== undefined ||
+  declarationOf(workload)?.isBalanced === true
 
 /** Where a container mounts the socket that lists the shared labels, below the directory of the agent's own socket. */
 export const sharedLabelsDirectory = 'shared/labels'

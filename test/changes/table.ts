@@ -144,6 +144,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['packaging/debian/{p*,undo-journal.sh}', [...installation, 'cli/changes/*']],
   ['deploy/**', ['deploy/*', 'packaging/deb']],
   ['deploy/{examples,systemd}/**', ['runtimes/existing-workloads', ...installation]],
+  ['deploy/examples/forum/*', ['features/compose/runtimes/cluster']],
   ['deploy/examples/sites/*', ['features/compose+labels/**/*']],
   ['deploy/{firewalld,ufw}/*', ['runtimes/firewalls']],
   ['deploy/kubernetes/*', ['features/kubernetes/**/*']],

@@ -29,6 +29,7 @@ const debian12Packages = [
   'iptables',
   'iproute2',
   'hostname',
+  'openssh-client',
 ]
 
 /** Docker 28 or later on Debian's testing suite, behind a firewall with its defaults, or Debian 12 without one. */
@@ -137,6 +138,7 @@ export class DockerHost extends MachineWithShell {
     // Without a machine id, systemd would treat every boot as the first and enable all services.
     await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
     const script = `${setupScripts[kind]}
+      ${isOld ? '' : 'systemctl disable ssh'}
       systemctl enable docker.socket docker containerd
       systemctl add-wants sysinit.target systemd-sysctl.service`
     await run(debian.wrapCommand(['bash', '-ec', script]))

@@ -130,7 +130,7 @@ test('starling is a guest', (t) =>
       assert.doesNotMatch(founded + joined, /daemon\.json/)
       await h2.sh('docker system prune -f')
       assert.equal(await fix(h2, 'docker-network-missing'), 'starling docker network starling')
-      assert.equal(await follow('Start the application'), 'web reaches db')
+      assert.equal(await follow('Without SSH'), 'web reaches db')
       assert.equal(await idOf(h1, 'shop-db'), '')
       await h2.sh(`docker run -d --name cache --network starling nginx
         docker run -d --name app --network starling --network-alias app.shop nginx httpd -f -p 8080 -h /www`)

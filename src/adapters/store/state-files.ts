@@ -4,7 +4,7 @@
  */
 
 const stateFileNamesPattern =
-  /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|compose-projects|compose-[\w.-]+\.(?:resolv|hosts)|firewall|kubernetes\.yaml/
+  /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|compose-projects|compose-[\w.-]+\.(?:resolv|hosts|file)|firewall|kubernetes\.yaml/
     .source
 const sqliteSuffixPattern = '(?:-wal|-shm|-journal)?'
 

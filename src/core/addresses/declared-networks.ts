@@ -19,6 +19,10 @@ export interface NetworkDeclaration {
   readonly hostname?: string | undefined
   /** Names that only this container resolves. */
   readonly links?: readonly (readonly [alias: string, target: string])[] | undefined
+  /** True for a service of a stack file. */
+  readonly isInStack?: true | undefined
+  /** True if the service's names lead to the container only while it is ready. */
+  readonly isBalanced?: true | undefined
   /** True if the container has resolvers of its own for outside names. */
   readonly hasOwnDns?: true | undefined
   /** The container's own DNS servers. Set only if our resolver can forward to them from the host. */

@@ -1,18 +1,20 @@
 /** Connects the Compose feature's core to Docker and to the state directory. */
 
+import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
+import { readInterfaceMtu } from '../../adapters/host/mtu.ts'
 import { fixedMacOf } from '../../core/addresses/declared-networks.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { resolvConfMigration } from '../../migrations/compose-resolv-conf.ts'
-import { errorMessageOf } from '../../ports/errors.ts'
+import { errorMessageOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { SerialQueue } from '../../ports/serial-queue.ts'
 import { type DockerClient, ignoreNotFound } from '../docker/docker-client.ts'
-import { readOwnContainerId } from '../docker/dockerd.ts'
+import { networkNameFilePath, readOwnContainerId } from '../docker/dockerd.ts'
 import { dockerWorkload } from '../docker/workload.ts'
-import { mayBeServiceBackend } from '../offers.ts'
+import { isReadinessTracked } from '../offers.ts'
 import { ContainerTracker } from './container-tracker.ts'
 import { type ComposeContainer, expectationFor } from './core/local-services.ts'
 import { isReserved } from './core/plan/placement.ts'
@@ -139,10 +141,19 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       directoryOnHost ??= tracker.engine && (await pathOnHost(config.stateDir, tracker.engine))
       return directoryOnHost
     },
+    async dockerNetwork() {
+      const name = await readFile(networkNameFilePath(config.stateDir), 'utf8').catch(
+        ignoreMissingFile,
+      )
+      const mtu = await readInterfaceMtu(agentControl.view().uplink)
+      return name ? { name: name.trim(), mtu: mtu ?? 0 } : null
+    },
     storedProject: (project) => store.projects.find(({ name }) => name === project),
     formerMacsOf: (project) => store.formerMacs.filter((each) => each.project === project),
     async assign(request) {
-      const { project, mounts, remove, reservation } = request
+      const { project, mounts, remove, reservation, drain } = request
+      for (const id of drain?.containers ?? [])
+        await offers.drainDockerContainer?.(id, drain?.durationMs ?? 0)
       await writes.run(async () => {
         store.assign(request)
         if (reservation) reservations.set(project, reservation)
@@ -179,7 +190,7 @@ function workloadOf(container: DeclaredContainer): Workload {
     { project, service, labels },
     { aliases: [], sideAddresses: [] },
   )
-  return mayBeServiceBackend(workload)
+  return isReadinessTracked(workload)
     ? { ...workload, state: oneOff ? 'one-off' : 'starting' }
     : workload
 }

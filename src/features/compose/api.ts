@@ -7,7 +7,11 @@ import { errorMessageOf } from '../../ports/errors.ts'
 import type { AssignedProject } from './core/local-services.ts'
 import { isReserved } from './core/plan/placement.ts'
 import files from './proto/files.json' with { type: 'json' }
-import type { AssignComposeRequest, FormerMacInfo } from './proto/starling.ts'
+import type {
+  AssignComposeRequest,
+  ComposeProjectResponse,
+  FormerMacInfo,
+} from './proto/starling.ts'
 
 export const protoDefinition = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
@@ -23,6 +27,7 @@ declare module '../../ports/offers.ts' {
       settle(): Promise<void>
       /** Undefined until Docker has answered. */
       directoryOnHost(): Promise<string | undefined>
+      dockerNetwork(): Promise<ComposeProjectResponse['network']>
       storedProject(name: string): AssignedProject | undefined
       formerMacsOf(project: string): readonly FormerMacInfo[]
       assign(request: AssignComposeRequest): Promise<void>
@@ -67,6 +72,8 @@ export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl,
         unprotected: compose.whyUnprotected() ?? '',
         complete: compose.isComplete && directory !== '',
         directory,
+        network: await host.dockerNetwork(),
+        nodes: project ? [] : compose.nodesWithServices,
       }
     },
     AssignCompose: async (request) => {

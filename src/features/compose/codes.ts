@@ -87,6 +87,16 @@ export const composeMessages = {
       "An `up` without names has started this host's services, but the file has others that no host has. It does not take those, because their data may be on its way to another host.",
     fix: 'Name them in an `up` on the host of your choice.',
   },
+  'compose-unhealthy': {
+    meaning:
+      'A container that `up` has started is unhealthy, or has failed. The update has stopped there.',
+    fix: 'Read its log, correct the service, and run the same command again.',
+  },
+  'host-unreachable': {
+    meaning:
+      "`starling compose` needs another host, and does not reach that host's Docker through `ssh`.",
+    fix: 'The message says why. If the host has gone for good, run `starling evict`.',
+  },
   'dependency-not-ready': {
     meaning: 'A service in `depends_on` has failed, or has not been started.',
     fix: 'Run the command in the message on its host.',

@@ -135,7 +135,7 @@ const describe = (listed: ListedContainer, phase: Phase | undefined): ComposeCon
 })
 
 /** Reads a status such as `Up 5 seconds (healthy)` or `Exited (0) 2 days ago`. */
-function stateOf({ State, Status }: ListedContainer, phase: Phase | undefined): ContainerState {
+export function stateOf({ State, Status }: ListedContainer, phase?: Phase): ContainerState {
   const [, detail] = /\((.*)\)/.exec(Status) ?? []
   if (phase === 'killed') return 'stopped'
   if (State === 'restarting') return State

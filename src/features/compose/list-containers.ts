@@ -15,6 +15,7 @@ import { mountedFileName } from './mounted-files.ts'
 export interface ListedContainer {
   readonly Id: string
   readonly Names: readonly string[]
+  readonly Image?: string
   readonly State: string
   readonly Status: string
   readonly Labels: Readonly<Record<string, string>> | null
@@ -32,6 +33,7 @@ interface ListedEndpoint {
 
 interface ListedMount {
   readonly Type: string
+  readonly Name?: string
   readonly Source: string
   readonly Destination: string
   readonly RW: boolean
@@ -39,7 +41,7 @@ interface ListedMount {
 
 export async function listContainers(
   engine: Pick<DockerClient, 'call'>,
-  filters: { readonly label?: readonly string[] } = {},
+  filters: Readonly<Partial<Record<'label' | 'id' | 'status', readonly string[]>>> = {},
 ): Promise<readonly ListedContainer[]> {
   const query = new URLSearchParams({ all: '1', filters: JSON.stringify(filters) })
   const listed = await engine.call('GET', `/containers/json?${query}`)
@@ -50,6 +52,14 @@ export const composeLabelOf = (
   { Labels }: Partial<Pick<ListedContainer, 'Labels'>>,
   key: string,
 ): string | undefined => Labels?.[composeLabelKey(key)]
+
+export const serviceOf = (container: Partial<Pick<ListedContainer, 'Labels'>>): string =>
+  composeLabelOf(container, 'service') ?? ''
+
+/** Selects the containers of a project, or of all. `more` are further labels of Compose, as KEY=VALUE. */
+export const projectFilterOf = (project: string, ...more: string[]) => ({
+  label: [project ? `project=${project}` : 'config-hash', ...more].map(composeLabelKey),
+})
 
 /** The label may come from the image. */
 export const listedDeclarationOf = memoized(

@@ -47,7 +47,9 @@ export class MountedFiles {
 
   async namesOf(project: string): Promise<string[]> {
     const paths = await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)
-    return paths.map((path) => basename(path))
+    // The copies of secrets and configs do not name their project.
+    const copies = await this.#find('compose-', /\.file$/)
+    return [...paths, ...copies].map((path) => basename(path))
   }
 
   async remove(names: readonly string[]): Promise<void> {

@@ -13,6 +13,8 @@ import { serveDockerIpamPlugin } from './ipam-plugin.ts'
 
 declare module '../../ports/offers.ts' {
   interface ApisOfferedByFeatures {
+    /** Lets a running container count as stopping for so long. */
+    drainDockerContainer?: (id: string, durationMs: number) => Promise<void>
     findDeclaredContainer?: IpamDriverDeps['findDeclared']
     /** Docker gets the lease's address only once this has resolved. It never rejects. */
     prepareDockerStart?: (lease: Lease) => Promise<void>
@@ -42,6 +44,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
+  if (watch) context.offers.drainDockerContainer = watch.drain
   // After a boot, dockerd starts its containers before it answers.
   if (watch?.hasStoredAccessLabel) reportLabels(true)
   context.offers.mayLoadBridgeNetfilter = async () =>

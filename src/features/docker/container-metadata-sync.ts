@@ -209,6 +209,12 @@ export class ContainerMetadataSync {
     await this.handleStateChange(id, {})
   }
 
+  async drain(id: string, durationMs: number): Promise<void> {
+    if (durationMs > 0) this.#stoppingUntil.set(id, this.#deps.clock.now() + durationMs)
+    else this.#stoppingUntil.delete(id)
+    await this.handleStateChange(id, {})
+  }
+
   async expireStopSignals(): Promise<void> {
     for (const [id, until] of this.#stoppingUntil) {
       if (this.#deps.clock.now() < until) continue

@@ -2,6 +2,7 @@
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { constants } from 'node:os'
+import { pipeline, Readable } from 'node:stream'
 import { adviceIfSelinuxDenies } from '../../adapters/host/confinement.ts'
 import { CodedError } from '../../ports/errors.ts'
 import { objectOrEmpty } from '../../wire/files/foreign-json.ts'
@@ -112,7 +113,7 @@ export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
   return {
     call,
     /** Makes a call without a time limit, and returns the response as soon as it begins. */
-    openStream: (method: 'GET' | 'POST', url: string, body?: Uint8Array) =>
+    openStream: (method: 'GET' | 'POST' | 'PUT', url: string, body?: Uint8Array | Readable) =>
       openStream({ socketPath: path, method, path: url }, body),
     version: async () => stringOrEmpty(objectOrEmpty(await call('GET', '/version')).Version),
     isRootless: async () =>
@@ -221,7 +222,7 @@ async function requestJson(target: Target, body?: object): Promise<unknown> {
   throw toRefusal(status, text)
 }
 
-async function openStream(target: Target, body?: Uint8Array): Promise<IncomingMessage> {
+async function openStream(target: Target, body?: Uint8Array | Readable): Promise<IncomingMessage> {
   const read = async (answer: IncomingMessage) =>
     // Stream errors can be ignored here, because they are also thrown to the code that reads the stream.
     (answer.statusCode ?? 0) < 300 ? answer.on('error', () => {}) : readResponse(answer)
@@ -248,13 +249,13 @@ function toRefusal(status: number, text: string): DockerEngineError {
 const send = <T>(
   target: Target,
   read: (answer: IncomingMessage) => Promise<T>,
-  body?: string | Uint8Array,
+  body?: string | Uint8Array | Readable,
 ): Promise<T> =>
   new Promise((resolve, reject) => {
     const fail = (error: Error) => reject(toUnreachableError(error, target.socketPath))
-    request(target, (answer) => read(answer).then(resolve, fail))
-      .on('error', fail)
-      .end(body)
+    const outgoing = request(target, (answer) => read(answer).then(resolve, fail)).on('error', fail)
+    if (body instanceof Readable) pipeline(body, outgoing, (error) => error && fail(error))
+    else outgoing.end(body)
   })
 
 /** Reads the body as text. Stops and returns undefined as soon as it exceeds `bytesMax`. */

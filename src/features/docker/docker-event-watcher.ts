@@ -152,6 +152,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     return (this.#failures === 0 && isReading) || this.pendingAddresses.length > 0
   }
 
+  readonly drain = (id: string, durationMs: number): Promise<void> =>
+    this.#metadata.drain(id, durationMs)
+
   subscribe(listener: () => void): void {
     this.#listeners.push(listener)
   }

@@ -84,7 +84,9 @@ export function withSharedLabels(
   const { own = [], other = [] } = Object.groupBy(
     selected.length > 0 ? others : [],
     ([key, value]) =>
-      image?.get(key) === value || /^(com\.docker\.compose|starling)\./.test(key) ? 'other' : 'own',
+      image?.get(key) === value || /^(com\.docker\.compose\.|starling[.-])/.test(key)
+        ? 'other'
+        : 'own',
   )
   return createWorkload({
     ...known,

@@ -20,6 +20,7 @@ const forget = (project: string): AssignComposeRequest => ({
   containers: [],
   standings: [],
   reservation: null,
+  drain: null,
   sweep: false,
 })
 

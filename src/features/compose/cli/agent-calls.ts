@@ -1,19 +1,17 @@
 /** The calls to the agent. Each has its own connection, because Compose may run for days in between. */
 
-import { access, constants } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../../../api/client.ts'
 import { type CliFeatures, loadFeatureProtos } from '../../../cli/feature.ts'
 import { CommandError, fetchStatus, mutatingCallTimeoutMs } from '../../../cli/session.ts'
-import { socketPathFromEnvironment } from '../../../config/socket-path.ts'
-import { errorCodeOf } from '../../../ports/errors.ts'
-import type { StatusResponse } from '../../../wire/proto/starling.ts'
+import type { PeerInfo, StatusResponse } from '../../../wire/proto/starling.ts'
 import type { ServicePlacement } from '../core/plan/placement.ts'
 import type {
   AssignComposeRequest,
   ComposeProjectRequest,
   ComposeProjectResponse,
 } from '../proto/starling.ts'
+import type { Host } from './host.ts'
 
 /** After dockerd has closed the agent's connection, the agent waits for up to 30 s. */
 const completeWithinMs = 35_000
@@ -22,21 +20,28 @@ const glanceTimeoutMs = 2_000
 
 export class AgentCalls {
   readonly #features: CliFeatures
+  readonly #host: Host
 
-  constructor(features: CliFeatures) {
+  constructor(features: CliFeatures, host: Host) {
     this.#features = features
+    this.#host = host
+  }
+
+  on(host: Host): AgentCalls {
+    return new AgentCalls(this.#features, host)
   }
 
   status(): Promise<StatusResponse> {
     return this.#call(fetchStatus)
   }
 
-  /** Says so if this user may not use the agent's socket. */
-  async findMissingPermission(): Promise<string | undefined> {
-    const code = await access(socketPathFromEnvironment(), constants.W_OK).catch(errorCodeOf)
-    return code === 'EACCES'
-      ? 'no permission to use the agent: run this as root, or have root run starling set socketGroup=docker'
-      : undefined
+  async peers(): Promise<readonly PeerInfo[]> {
+    return (await this.#call((agent) => agent.call('Peers', {}, mutatingCallTimeoutMs))).peers
+  }
+
+  /** Releases a service's address. The agent refuses while any host has one of its containers. */
+  async forgetService(name: string): Promise<void> {
+    await this.#call((agent) => agent.call('ForgetService', { name }, mutatingCallTimeoutMs))
   }
 
   async assign(change: Partial<AssignComposeRequest>): Promise<void> {
@@ -45,6 +50,7 @@ export class AgentCalls {
       project: '',
       file: null,
       reservation: null,
+      drain: null,
       sweep: false,
       ...lists,
       ...change,
@@ -63,10 +69,16 @@ export class AgentCalls {
 
   /** Waits until the agent knows the services of all hosts. */
   async survey(
-    query: Omit<ComposeProjectRequest, 'allServices'>,
+    query: Partial<ComposeProjectRequest> & { readonly project: string },
     interruption: AbortSignal,
   ): Promise<ComposeProjectResponse> {
-    const request = { ...query, allServices: true }
+    const request = {
+      services: [],
+      networks: [],
+      existingNetworks: [],
+      ...query,
+      allServices: true,
+    }
     const deadline = performance.now() + completeWithinMs
     while (performance.now() < deadline) {
       interruption.throwIfAborted()
@@ -86,12 +98,16 @@ export class AgentCalls {
     // Loading gRPC takes as long as Compose needs to read the project, so both happen at once.
     const { ApiError, withApiClient } = await import('../../../api/client.ts')
     const answer = await withApiClient(
-      socketPathFromEnvironment(),
+      this.#host.agentSocket,
       use,
       await loadFeatureProtos(this.#features),
     )
     if (!(answer instanceof ApiError)) return answer
-    const missing = await this.findMissingPermission()
-    throw missing ? new CommandError(answer.code, missing) : answer
+    const { name, isRemote, findMissingPermission } = this.#host
+    const isSilent = isRemote && answer.code === 'unreachable'
+    const text =
+      (await findMissingPermission()) ??
+      (isSilent && `the agent of ${name} does not answer: run starling status there`)
+    throw text ? new CommandError(answer.code, text) : answer
   }
 }

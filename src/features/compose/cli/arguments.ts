@@ -10,6 +10,8 @@ export interface Option {
 
 export interface Invocation {
   readonly globals: readonly Option[]
+  /** True with `--cluster`, which is not among `globals`. */
+  readonly isCluster?: boolean
   readonly command: string
   readonly options: readonly Option[]
   /** Usually the services. See `servicesNamedIn`. */
@@ -23,6 +25,8 @@ const globalOptions =
   'ansi env-file file/f insecure-registry parallel profile progress project-directory project-name/p workdir'
 const optionsByCommand: ReadonlyMap<string, string> = new Map([
   ['up', 'attach exit-code-from no-attach pull scale timeout/t wait-timeout'],
+  ['move', 'timeout/t wait-timeout'],
+  ['drain', 'timeout/t wait-timeout'],
   ['create', 'pull scale'],
   ['start', 'wait-timeout'],
   ['restart', 'timeout/t'],

@@ -2,20 +2,19 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from '../../../cli/session.ts'
+import { pinnedHostOf } from '../core/plan/constraints.ts'
 import {
   findUnmetDependencies,
   startableServices,
   type UnmetDependency,
 } from '../core/plan/dependencies.ts'
 import { withDependencies } from '../core/plan/project.ts'
-import { pinnedHostOf } from '../core/plan/stack.ts'
 import { formatHost } from '../core/plan/whereabouts.ts'
-import { valuesOf } from './arguments.ts'
 import type { Findings } from './findings.ts'
 import { formatCommand, printNotice } from './notice.ts'
 
 /** How long the operator has to start a dependency. As in Compose, one that is starting may take any time. */
-const idleSecondsMax = 60
+const idleMsMax = 60_000
 const pollMs = 250
 
 /**
@@ -27,10 +26,9 @@ export async function awaitDependencies(
   services: readonly string[],
   startEarly: (services: readonly string[]) => Promise<void>,
 ): Promise<readonly string[]> {
-  const { project, invocation, readPlacements } = found
-  const timeoutSeconds = Number(valuesOf(invocation.options, 'wait-timeout').at(-1))
-  const inSeconds = (seconds: number) => performance.now() + 1_000 * seconds
-  let deadline = inSeconds(timeoutSeconds || idleSecondsMax)
+  const { project, timeoutMs, readPlacements } = found
+  const hasTimeout = timeoutMs < Infinity
+  let deadline = performance.now() + (hasTimeout ? timeoutMs : idleMsMax)
   let waiting = services
   const announced = new Set<string>()
   for (let { placements } = found; ; placements = await readPlacements()) {
@@ -52,7 +50,7 @@ export async function awaitDependencies(
       )
     if (startable.length > 0) await startEarly(startable)
     waiting = waiting.filter((name) => !startable.includes(name))
-    if (isProgressing && !timeoutSeconds) deadline = inSeconds(idleSecondsMax)
+    if (isProgressing && !hasTimeout) deadline = performance.now() + idleMsMax
     if (startable.length > 0) continue
     for (const text of unmet.map(describeWait)) {
       if (!announced.has(text)) printNotice(text)

@@ -2,6 +2,7 @@
 
 import { CommandError } from '../../../cli/session.ts'
 import { formatShortList } from '../../../core/text/format-list.ts'
+import { admitsHost, pinnedHostOf } from '../core/plan/constraints.ts'
 import { unseenLabelWarnings } from '../core/plan/label-readers.ts'
 import {
   findMissingCompanion,
@@ -12,9 +13,8 @@ import {
 import { isOn } from '../core/plan/networks.ts'
 import { assignedServices } from '../core/plan/placement.ts'
 import { replicasOf } from '../core/plan/project.ts'
-import { admitsHost, deployWarnings, pinnedHostOf } from '../core/plan/stack.ts'
 import { describeWhereabouts, formatHosts } from '../core/plan/whereabouts.ts'
-import { valuesOf } from './arguments.ts'
+import { isDryRun, valuesOf } from './arguments.ts'
 import type { Findings } from './findings.ts'
 import { formatCommand, printNotice } from './notice.ts'
 import { createsServices, type Selection } from './selection.ts'
@@ -32,6 +32,10 @@ export const protectionOf = (
 export function assertRunnable(found: Findings, selection: Selection): void {
   const { invocation, project, survey, placements } = found
   const { selected, here } = selection
+  if (found.docker.hasSwarmTasks && invocation.command !== 'config' && !isDryRun(invocation))
+    throw refusal(
+      `Swarm still runs ${project.name} on ${found.host.name}, with the same volumes: run docker stack rm ${project.name} first`,
+    )
   const protection = protectionOf(found, selection)
   if (protection && survey.unprotected) throw refusal(`${protection}; ${survey.unprotected}`)
   const plaintext = createsContainers(invocation.command) && findUnencryptedNetwork(found, selected)
@@ -53,7 +57,8 @@ export function assertRunnable(found: Findings, selection: Selection): void {
     )
 }
 
-const createsContainers = (command: string): boolean => command !== 'start' && command !== 'restart'
+export const createsContainers = (command: string): boolean =>
+  command !== 'start' && command !== 'restart'
 
 function findUnencryptedNetwork(
   { plan, project, status }: Findings,
@@ -89,7 +94,6 @@ export function printWarnings(found: Findings, selection: Selection): void {
     ...networkWarnings(plan, { ...split, here: added }),
     ...(createsServices(command) ? unseenLabelWarnings(project, split, survey) : []),
     ...macAddressWarnings(plan, added),
-    ...deployWarnings(project, added),
     ...(createsServices(command) && named.length === 0 ? misplacedNotices(found) : []),
     ...(named.length === 0 ? pinnedNotices(found, nowhere) : []),
   ]

@@ -3,10 +3,10 @@
 import { buffer } from 'node:stream/consumers'
 import type { CliFeatures } from '../../../cli/feature.ts'
 import { CommandError, exitCode } from '../../../cli/session.ts'
-import { assignedServices } from '../core/plan/placement.ts'
 import { AgentCalls } from './agent-calls.ts'
 import {
   hasAnyFlag,
+  hasFlag,
   type Invocation,
   parseInvocation,
   valuesOf,
@@ -14,11 +14,13 @@ import {
 } from './arguments.ts'
 import { ComposeExit, DockerCompose } from './docker-compose.ts'
 import { type CommandContext, gatherFindings } from './findings.ts'
+import { defaultDockerHost, findDockerEndpoint, localHost } from './host.ts'
 import { loadProject } from './load-project.ts'
-import { forget, passThrough, worksByName } from './pass-through.ts'
-import { runWithOverride } from './run-with-override.ts'
+import { forget, passThrough } from './pass-through.ts'
+import { runWithOverride, startAgain } from './run-with-override.ts'
 
 const commandsWithOverride = ['up', 'create', 'start', 'restart', 'run', 'scale', 'watch', 'config']
+const commandsWithoutDocker = ['', 'config', 'version']
 /** With these, `config` does not print the resulting file. */
 const listingFlags =
   'environment images models networks no-interpolate profiles q quiet services variables volumes'.split(
@@ -37,19 +39,60 @@ export async function run(args: readonly string[], features: CliFeatures): Promi
 }
 
 async function dispatch(args: readonly string[], features: CliFeatures): Promise<void> {
-  const invocation = parseInvocation(args)
-  const { globals, command, options } = invocation
+  if (args[0] === 'dial-stdio') return (await import('./ssh/relay.ts')).relay()
+  const written = parseInvocation(args)
+  const { command } = written
+  const isCluster = hasFlag(written.globals, 'cluster')
+  const invocation = { ...written, isCluster, globals: withoutOptions(written.globals, 'cluster') }
+  const { globals, options } = invocation
   const input = valuesOf(globals, 'file').includes('-') ? await buffer(process.stdin) : undefined
-  const context = { invocation, compose: new DockerCompose(input), agent: new AgentCalls(features) }
+  const plain = new DockerCompose(input)
+  // Compose prints its help, or says what is missing.
+  if (invocation.isCutShort || hasAnyFlag([...globals, ...options], 'help', 'h'))
+    return plain.run({ words: args.filter((word) => word !== '--cluster') })
+  const needsAgent = isCluster || command === 'forget' || needsOverride(invocation)
+  const endpoint = await findDockerEndpoint().catch((thrown) => {
+    if (needsAgent) throw thrown
+    return ''
+  })
+  // The agent knows nothing of any other Docker.
+  const isOurs = /^(unix|ssh):\/\//.test(endpoint)
+  if (!needsAgent && (!isOurs || commandsWithoutDocker.includes(command)))
+    return plain.run({ words: args })
+  if (!isOurs)
+    throw new CommandError(
+      'usage',
+      `docker is set to ${endpoint}: set DOCKER_HOST to ssh://HOST, or to ${defaultDockerHost}`,
+    )
+  await using connections = new AsyncDisposableStack()
+  const host = endpoint.startsWith('ssh://')
+    ? await (await import('./ssh/connect.ts')).connectHost(
+        { destination: endpoint },
+        connections,
+        plain.interruption,
+      )
+    : localHost(endpoint)
+  const compose = host.isRemote ? plain.with({ socket: host.dockerSocket }) : plain
+  const context = { invocation, compose, host, agent: new AgentCalls(features, host) }
+  if (!isCluster) return await runOnHost(context, args)
+  const { runOnCluster } = await import('./cluster/cluster-command.ts')
+  await runOnCluster(context, connections)
+}
+
+async function runOnHost(context: CommandContext, args: readonly string[]): Promise<void> {
+  const { invocation } = context
+  const { command, options } = invocation
+  if (command === 'move' || command === 'drain')
+    throw new CommandError(
+      'usage',
+      `${command} acts on several hosts: write starling compose --cluster ${command}`,
+    )
   if (command === 'forget' && withoutOptions(options, 'dry-run').length > 0)
     throw new CommandError(
       'usage',
       'forget has no options: write starling compose forget [SERVICE...]',
     )
   if (command === 'forget') return forget(context)
-  // Compose prints its help, or says what is missing.
-  if (invocation.isCutShort || hasAnyFlag([...globals, ...options], 'help', 'h'))
-    return context.compose.run({ words: args })
   if (!needsOverride(invocation)) return passThrough(context, args)
   if (command === 'start' || command === 'restart') return startAgain(context, args)
   return runWithOverride(await gatherFindings(context, loadProject(context.compose, invocation)))
@@ -59,19 +102,4 @@ function needsOverride({ command, options, operands }: Invocation): boolean {
   if (command === 'config') return !hasAnyFlag(options, ...listingFlags)
   if (command === 'run' || command === 'scale') return operands.length > 0
   return commandsWithOverride.includes(command)
-}
-
-/** `start` and `restart` also work from a project's name, without a file or beside the file of another project. */
-async function startAgain(context: CommandContext, args: readonly string[]): Promise<void> {
-  const { invocation, compose, agent } = context
-  const found = await gatherFindings(context, loadProject(compose, invocation)).catch((thrown) => {
-    if (!(thrown instanceof ComposeExit) || compose.interruption.aborted) throw thrown
-  })
-  const isOtherFile =
-    worksByName(context) &&
-    assignedServices(found?.placements ?? []).some((name) => !found?.project.services.has(name))
-  if (found && !isOtherFile) return runWithOverride(found)
-  const missing = await agent.findMissingPermission()
-  if (missing) throw new CommandError('unreachable', missing)
-  return passThrough(context, args)
 }

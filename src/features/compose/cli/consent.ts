@@ -4,33 +4,43 @@ import { createInterface } from 'node:readline/promises'
 import { isatty } from 'node:tty'
 import { formatShortList } from '../../../core/text/format-list.ts'
 import { digestOf } from '../core/list.ts'
+import { admitsHost } from '../core/plan/constraints.ts'
 import { hasData, summarizeFile } from '../core/plan/file-summary.ts'
 import { findReroutedServices, findSplitVolumes } from '../core/plan/limits.ts'
 import { assignedServices, isAssigned } from '../core/plan/placement.ts'
-import { admitsHost, isGlobal, unknownConstraintsOf } from '../core/plan/stack.ts'
+import { isGlobal } from '../core/plan/stack.ts'
+import { findStackLimits } from '../core/plan/stack-limits.ts'
 import { formatHosts } from '../core/plan/whereabouts.ts'
 import { composeLabelOf } from '../list-containers.ts'
 import { hasFlag } from './arguments.ts'
 import { refusal } from './checks.ts'
 import { digestOfFile } from './file-digest.ts'
-import type { Findings } from './findings.ts'
+import type { CommandContext, Findings } from './findings.ts'
 import { findHiddenNames } from './hidden-names.ts'
 import { formatCommand, printNotice } from './notice.ts'
-import { createsServices, type Selection } from './selection.ts'
+import { createsServices, type Selection, shareOnHost } from './selection.ts'
 
-interface Risk {
+export interface Risk {
   readonly cause: string
   /** What to do in place of `--yes`. */
   readonly fix: string
 }
 
-/** A terminal is asked. Any other caller needs `--yes`. */
-export async function requireConsent(found: Findings, selection: Selection): Promise<void> {
-  const { invocation, compose } = found
-  if (hasFlag(invocation.options, 'yes', 'y')) return
-  const creates = createsServices(invocation.command) || invocation.command === 'config'
+export async function findAllRisks(found: Findings, selection: Selection): Promise<Risk[]> {
+  const { command, options } = found.invocation
+  if (hasFlag(options, 'yes', 'y')) return []
+  const creates = createsServices(command) || command === 'config'
   const hidden = creates ? await findHiddenNames(found, selection.selected) : []
-  const risks = [...findRisks(found, selection), ...hidden]
+  return [...findRisks(found, selection), ...hidden]
+}
+
+/** A terminal is asked. Any other caller needs `--yes`. */
+export async function requireConsent(
+  { invocation, compose }: CommandContext,
+  all: readonly Risk[],
+): Promise<void> {
+  if (hasFlag(invocation.options, 'yes', 'y')) return
+  const risks = [...new Map(all.map((each) => [each.cause, each])).values()]
   const [first] = risks
   if (!first) return
   const refuse = () =>
@@ -65,7 +75,7 @@ export function findRisks(found: Findings, selection: Selection): Risk[] {
 const renaming = 'if the projects are different, give this one its own name: in the file'
 
 /** Compose names a project after its folder, so unrelated ones often have the same name. */
-function otherProject({ project, plan, survey, placements }: Findings): Risk[] {
+export function otherProject({ project, plan, survey, placements }: Findings): Risk[] {
   const hosts = placements.filter(
     (each) => !each.own && isAssigned(each) && survey.files.some(({ node }) => node === each.node),
   )
@@ -131,16 +141,11 @@ function splitVolumes(found: Findings, arriving: readonly string[]): Risk[] {
   }))
 }
 
-function brokenConstraints({ project, hostNames }: Findings, added: readonly string[]): Risk[] {
+function brokenConstraints(found: Findings, added: readonly string[]): Risk[] {
   return added.flatMap((name) => {
-    const service = project.services.get(name) ?? {}
-    const [unknown] = unknownConstraintsOf(service)
-    if (!admitsHost(service, hostNames))
+    const service = found.project.services.get(name) ?? {}
+    if (!admitsHost(service, found.hostNames))
       return { cause: `the constraints of ${name} exclude this host`, fix: 'run it on another' }
-    if (!unknown) return []
-    return {
-      cause: `${name} has the constraint ${unknown}, which only Swarm can check`,
-      fix: 'write node.hostname == NAME in its place',
-    }
+    return findStackLimits(name, service, shareOnHost(found, name).replicas)
   })
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fixedMacOf, networksLabelKey } from '../../../core/addresses/declared-networks.ts'
 import { pickStarlingLabels } from '../../../core/addresses/workload.ts'
 import { coalesceRuns } from '../../../ports/coalesce-runs.ts'
-import { createDockerClient } from '../../docker/docker-client.ts'
+import type { DockerClient } from '../../docker/docker-client.ts'
 import { composeLabelKey } from '../../docker/workload.ts'
 import {
   type ContainerDefinition,
@@ -18,28 +18,42 @@ import {
 } from '../core/plan/container.ts'
 import { mountedFilesOf, mountTargets } from '../core/plan/mounts.ts'
 import type { Plan, PlannedMember } from '../core/plan/networks.ts'
-import { composeLabelOf, mountedNamesOf, ownDeclarationOf } from '../list-containers.ts'
+import {
+  composeLabelOf,
+  type ListedContainer,
+  listedDeclarationOf,
+  mountedNamesOf,
+  ownDeclarationOf,
+} from '../list-containers.ts'
 import { mountedFileName } from '../mounted-files.ts'
 import type { AssignComposeRequest, FormerMacInfo } from '../proto/starling.ts'
 import type { DockerFacts } from './docker-host.ts'
 import type { ProxyHooks } from './docker-proxy.ts'
+import { type Replacements, successorName } from './replacements.ts'
+import { type TravellingFile, withCopiesOf } from './travelling-files.ts'
 
 /** The services, declarations and mounted files of a batch of containers. */
 export type Declarations = Pick<AssignComposeRequest, 'add' | 'containers' | 'mounts'>
 
 export interface ContainerHooksDeps {
   readonly plan: Plan
-  readonly docker: Pick<DockerFacts, 'containers' | 'neighbours' | 'dockerSocket'>
+  readonly docker: Pick<DockerFacts, 'containers' | 'neighbours'>
+  readonly engine: DockerClient
   /** The host's path of the agent's state directory. */
   readonly directory: string
   readonly overridePath: string
   /** The services that may have containers here. */
   readonly services: readonly string[]
   readonly formerMacs: readonly FormerMacInfo[]
+  /** Undefined if the command starts no container. */
+  readonly replacements: Replacements | undefined
+  readonly files: ReadonlyMap<string, readonly TravellingFile[]>
+  /** Returns the definition with what differs between a service's containers. */
+  adapt(definition: ContainerDefinition): ContainerDefinition
   declare(declarations: Declarations): Promise<void>
 }
 
-export class ContainerHooks implements ProxyHooks {
+export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
   readonly #deps: ContainerHooksDeps
   readonly #byId = new Map<string, NewContainer>()
   readonly #undeclared: Declarations[] = []
@@ -77,20 +91,31 @@ export class ContainerHooks implements ProxyHooks {
   async create(
     url: URL,
     body: unknown,
-    send: (body: unknown) => Promise<string | undefined>,
+    sendAsItIs: (body: unknown) => Promise<string | undefined>,
   ): Promise<void> {
-    const { plan, services } = this.#deps
-    const definition = this.#withoutOverridePath(body as ContainerDefinition)
+    const { plan, services, replacements, adapt, files } = this.#deps
+    const definition = adapt(this.#withoutOverridePath(body as ContainerDefinition))
     const [project, service = '', oneOff] = ['project', 'service', 'oneoff'].map((key) =>
       composeLabelOf(definition, key),
     )
-    if (project === undefined) return void (await send(definition))
+    if (project === undefined) return void (await sendAsItIs(definition))
     if (project !== plan.project.name || (service !== '' && !services.includes(service)))
       throw new Error(
         `${service} of ${project} is not a service of this host: if the file has changed, run the command again`,
       )
+    const writtenName = url.searchParams.get('name') ?? ''
+    // A replacement has the old container's id before its name, until that one is gone.
+    const name = writtenName.replace(successorName, '$2')
+    const old = await replacements?.findPredecessor(service, writtenName)
+    const send = async (completed: ContainerDefinition) => {
+      const [whole, write] = withCopiesOf(files.get(service) ?? [], completed, this.#deps)
+      const id = await sendAsItIs(whole)
+      if (id) await this.#removeIfFailed(id, write())
+      if (id && old) replacements?.add({ service, old: old.Id, next: id, name })
+      return id
+    }
     const member = definition.NetworkingConfig?.EndpointsConfig
-      ? this.#memberOf(service)
+      ? withHostname(this.#memberOf(service), definition.Hostname)
       : undefined
     const add = oneOff === 'False' ? [service] : []
     if (!member) {
@@ -99,7 +124,7 @@ export class ContainerHooks implements ProxyHooks {
     }
     const number = oneOff === 'False' ? composeLabelOf(definition, 'container-number') : undefined
     const hasEndpointMacs = !/^\/v1\.4[0-3]\//.test(url.pathname)
-    const mac = this.#macOf(definition, { service, number, hasEndpointMacs })
+    const mac = this.#macOf(definition, { service, number, hasEndpointMacs, old })
     const owner = [service, number ?? 'run', randomBytes(4).toString('hex')].join('.')
     const filesOf = (id: string) =>
       mountedFilesOf(plan, member, { id, mac })
@@ -108,8 +133,7 @@ export class ContainerHooks implements ProxyHooks {
     const container: NewContainer = {
       member,
       mac,
-      // A replacement has the old container's id before its name, until that one is gone.
-      name: url.searchParams.get('name')?.replace(/^[0-9a-f]{12}_/, '') ?? '',
+      name,
       isOneOff: number === undefined,
       hasEndpointMacs,
       files: filesOf('').map((file) => ({
@@ -143,14 +167,17 @@ export class ContainerHooks implements ProxyHooks {
       : body
   }
 
-  /** A container that the agent does not know would start without its files, so it is removed. */
-  async #declare(id: string, declarations: Declarations): Promise<void> {
+  #declare(id: string, declarations: Declarations): Promise<void> {
     this.#undeclared.push(declarations)
+    return this.#removeIfFailed(id, this.#declareAll())
+  }
+
+  /** The container would start without its files. */
+  async #removeIfFailed(id: string, writing: Promise<void>): Promise<void> {
     try {
-      await this.#declareAll()
+      await writing
     } catch (thrown) {
-      const engine = createDockerClient(`unix://${this.#deps.docker.dockerSocket}`)
-      await engine.call('DELETE', `/containers/${id}`)
+      await this.#deps.engine.call('DELETE', `/containers/${id}`)
       throw thrown
     }
   }
@@ -182,10 +209,15 @@ export class ContainerHooks implements ProxyHooks {
   /** The agent gives a MAC address its former address, so a service's number always gets the same one. */
   #macOf(
     { MacAddress, HostConfig, NetworkingConfig }: ContainerDefinition,
-    container: { service: string; number: string | undefined; hasEndpointMacs: boolean },
+    container: {
+      service: string
+      number: string | undefined
+      hasEndpointMacs: boolean
+      old: ListedContainer | undefined
+    },
   ): string | undefined {
     const { project, host } = this.#deps.plan
-    const { service, number, hasEndpointMacs } = container
+    const { service, number, hasEndpointMacs, old } = container
     const isPrimary = HostConfig.NetworkMode === host.network
     if (!isPrimary && !hasEndpointMacs) return undefined
     const others = this.#deps.docker.containers.filter(
@@ -201,7 +233,12 @@ export class ContainerHooks implements ProxyHooks {
     )
     const identity = [host.node, project.name, service, number ?? randomBytes(8).toString('hex')]
     const digest = createHash('sha256').update(identity.join(' ')).digest('hex')
-    return former?.mac ?? `0a${digest.slice(0, 10).replace(/../g, ':$&')}`
+    const [usual, other] = [0, 10].map(
+      (at) => `0a${digest.slice(at, at + 10).replace(/../g, ':$&')}`,
+    )
+    const mac = former?.mac ?? usual
+    // The old container keeps its address until its successor is ready.
+    return old && fixedMacOf(listedDeclarationOf(old)) === mac ? other : mac
   }
 
   /** `docker compose ls` and other tools find a project's files by this label, and the override is gone by then. */
@@ -211,6 +248,16 @@ export class ContainerHooks implements ProxyHooks {
     return files ? { ...definition, Labels: { ...definition.Labels, [key]: files } } : definition
   }
 }
+
+/** A template gives each container of a service its own host name. */
+const withHostname = (member: PlannedMember | undefined, hostname = '') =>
+  member?.service.hostname?.includes('{{')
+    ? {
+        ...member,
+        service: { ...member.service, hostname },
+        declaration: { ...member.declaration, hostname },
+      }
+    : member
 
 const joinDeclarations = (all: readonly Declarations[]): Declarations => ({
   add: all.flatMap(({ add }) => add),

@@ -1,12 +1,14 @@
 /** Runs `docker compose`, so that its output, exit code and signals pass through. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { once, setMaxListeners } from 'node:events'
 import { getCompileCacheDir } from 'node:module'
 import { constants } from 'node:os'
+import type { Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { CommandError } from '../../../cli/session.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
+import { splitLines } from '../../../wire/lines.ts'
 import { readOwnContainerId } from '../../docker/dockerd.ts'
 import { isUnderNohup, SignalRelay } from './signal-relay.ts'
 
@@ -28,16 +30,24 @@ export interface ComposeCall {
   readonly socket?: string
   /** Takes the place of a file that came on standard input. */
   readonly input?: string
+  /** Begins each line of the output, and tells it from that of other hosts. Compose then gets no input. */
+  readonly prefix?: string
 }
 
 export class DockerCompose {
   readonly #input: Buffer | undefined
-  readonly #children = new Set<ChildProcess>()
-  readonly #interruption = new AbortController()
+  readonly #children: Set<ChildProcess>
+  readonly #interruption: AbortController
+  readonly #defaults: Pick<ComposeCall, 'socket' | 'prefix'>
 
   /** `input` is a file that came on standard input. Each run reads it again. */
-  constructor(input: Buffer | undefined) {
+  constructor(input: Buffer | undefined, parent?: DockerCompose, defaults = {}) {
     this.#input = input
+    this.#children = parent ? parent.#children : new Set()
+    this.#interruption = parent ? parent.#interruption : new AbortController()
+    this.#defaults = parent ? { ...parent.#defaults, ...defaults } : defaults
+    if (parent) return
+    setMaxListeners(0, this.interruption)
     new SignalRelay({
       onSignal: (signal) => {
         // Compose ends with the same code after both of the signals that it handles.
@@ -50,18 +60,31 @@ export class DockerCompose {
     })
   }
 
+  with(defaults: Pick<ComposeCall, 'socket' | 'prefix'>): DockerCompose {
+    return new DockerCompose(this.#input, this, defaults)
+  }
+
   /** Its reason ends the command. */
   get interruption(): AbortSignal {
     return this.#interruption.signal
   }
 
   async run(call: ComposeCall): Promise<void> {
-    const code = await this.#exitCodeOf(this.#spawn(call, ['inherit', 'inherit', 'inherit']))
+    const { prefix = this.#defaults.prefix } = call
+    const child = this.#spawn(call, Array(3).fill(prefix ? 'pipe' : 'inherit'))
+    const [code] = await Promise.all([
+      this.#exitCodeOf(child),
+      prefix && copyLines(child.stdout, process.stdout, prefix),
+      prefix && copyLines(child.stderr, process.stderr, prefix),
+    ])
     if (code !== 0) throw new ComposeExit(code)
   }
 
   /** Returns the output. Warnings are usually dropped, because the next run repeats them. */
-  async capture(call: ComposeCall, warnings: 'dropped' | 'shown' = 'dropped'): Promise<string> {
+  async capture(
+    call: ComposeCall,
+    warnings: 'dropped' | 'shown' | 'included' = 'dropped',
+  ): Promise<string> {
     const child = this.#spawn(call, ['pipe', 'pipe', warnings === 'shown' ? 'inherit' : 'pipe'])
     const [code, output, errors] = await Promise.all([
       this.#exitCodeOf(child),
@@ -69,11 +92,11 @@ export class DockerCompose {
       child.stderr ? text(child.stderr) : '',
     ])
     if (code !== 0) throw this.interruption.reason ?? new ComposeExit(code, errors)
-    return output
+    return warnings === 'included' ? output + errors : output
   }
 
   #spawn(call: ComposeCall, [stdin, ...outputs]: ('inherit' | 'pipe')[]): ChildProcess {
-    const { words, variables, socket, input = this.#input } = call
+    const { words, variables, socket = this.#defaults.socket, input = this.#input } = call
     const host = socket ? [`--host=unix://${socket}`] : []
     const ignoreHangup = isUnderNohup ? ['-c', 'trap "" HUP; exec docker "$@"', 'docker'] : []
     const all = [...ignoreHangup, ...host, 'compose', ...words]
@@ -103,6 +126,13 @@ export class DockerCompose {
       this.#children.delete(child)
     }
   }
+}
+
+/** Latin-1 leaves each byte as it is. */
+async function copyLines(from: Readable | null, to: Writable, prefix: string): Promise<void> {
+  const start = Buffer.from(prefix).toString('latin1')
+  for await (const line of from ? splitLines(from.setEncoding('latin1')) : [])
+    await new Promise((resolve) => to.write(`${start}${line}\n`, 'latin1', resolve))
 }
 
 const exitCodeAfter = (signal: NodeJS.Signals): number => 128 + constants.signals[signal]

@@ -1,4 +1,4 @@
-/** Passes Compose's requests on to dockerd, and lets a hook change those that create a container or connect it. */
+/** Passes Compose's requests on to dockerd, and lets a hook change those that create, connect or replace a container. */
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'
@@ -17,6 +17,17 @@ export interface ProxyHooks {
   ): Promise<void>
   /** Returns the body to send. */
   connect(network: string, body: unknown): unknown
+  /** Unless it calls `send`, Compose is told that the action is done. */
+  intercept(action: ContainerAction, send: () => Promise<boolean>): Promise<void>
+  /** True if the container is to be left out of listings. */
+  hides(id: string): boolean
+}
+
+export interface ContainerAction {
+  readonly verb: string
+  /** The container's id or name. */
+  readonly id: string
+  readonly query: string
 }
 
 export async function serveDockerProxy(
@@ -71,14 +82,29 @@ async function relay(
   const [, network] = /\/networks\/(.+)\/connect$/.exec(url.pathname) ?? []
   if (method === 'POST' && network)
     return reply(await send(hooks.connect(decodeURIComponent(network), await json(incoming))))
-  if (method !== 'POST' || !url.pathname.endsWith('/containers/create')) return reply(await send())
-  let finish = (): void => {}
-  await hooks.create(url, await json(incoming), async (body) => {
+  const [, id = '', verb = method === 'DELETE' ? 'remove' : ''] =
+    /\/containers\/([\w.-]+)(?:\/(start|stop|rename))?$/.exec(url.pathname) ?? []
+  if (id === 'json') {
+    const answer = await send()
+    if (answer.statusCode !== 200) return reply(answer)
+    const listed = (await json(answer)) as { Id: string }[]
+    response.setHeader('content-type', 'application/json')
+    return void response.end(JSON.stringify(listed.filter(({ Id }) => !hooks.hides(Id))))
+  }
+  if (!id || (id === 'create' ? method !== 'POST' : !verb)) return reply(await send())
+  let finish = (): void => void response.writeHead(204).end()
+  const sendAndHold = async (body?: unknown): Promise<Buffer | undefined> => {
     const answer = await send(body)
     const bytes = await buffer(answer)
     finish = () => reply(answer, Readable.from([bytes]))
-    return answer.statusCode === 201 ? JSON.parse(String(bytes)).Id : undefined
-  })
+    return (answer.statusCode ?? 502) < 400 ? bytes : undefined
+  }
+  if (verb)
+    await hooks.intercept({ verb, id, query: url.search }, () => sendAndHold().then(Boolean))
+  else
+    await hooks.create(url, await json(incoming), (body) =>
+      sendAndHold(body).then((bytes) => bytes && JSON.parse(String(bytes)).Id),
+    )
   finish()
 }
 

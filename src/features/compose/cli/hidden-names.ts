@@ -3,7 +3,7 @@
 import { Resolver } from 'node:dns/promises'
 import { formatShortList } from '../../../core/text/format-list.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import { createDockerClient, ignoreNotFound } from '../../docker/docker-client.ts'
+import { ignoreNotFound } from '../../docker/docker-client.ts'
 import { isChosenName, isMisled } from '../core/names-in-docker.ts'
 import { composeLabelOf, type ListedContainer, listedDeclarationOf } from '../list-containers.ts'
 import { hasFlag } from './arguments.ts'
@@ -61,8 +61,11 @@ async function whoUses({ agent }: Findings, clients: ListedContainer[], name: st
   return users
 }
 
-async function namesWithoutLink({ docker }: Findings, clients: ListedContainer[], name: string) {
-  const engine = createDockerClient(`unix://${docker.dockerSocket}`)
+async function namesWithoutLink(
+  { docker, host: { engine } }: Findings,
+  clients: ListedContainer[],
+  name: string,
+) {
   const names: string[] = []
   for (const { Id, Names } of clients) {
     const inspected = await ignoreNotFound(engine.call('GET', `/containers/${Id}/json`))

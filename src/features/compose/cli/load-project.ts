@@ -3,6 +3,7 @@
 import { statSync } from 'node:fs'
 import { CommandError } from '../../../cli/session.ts'
 import { type Project, parseProject, servicesMax } from '../core/plan/project.ts'
+import { withSwarmMeaning } from '../core/plan/stack.ts'
 import {
   hasFlag,
   type Invocation,
@@ -66,7 +67,10 @@ export async function loadProject(
   const enabled = isAllEnabled ? whole : await read(isChecked ? words.slice(1) : ['config'])
   const isCompatible = hasFlag(globals, 'compatibility') || isTrue(variables.COMPOSE_COMPATIBILITY)
   return {
-    project: { ...joinProjects(whole, enabled), separator: isCompatible ? '_' : '-' },
+    project: withSwarmMeaning({
+      ...joinProjects(whole, enabled),
+      separator: isCompatible ? '_' : '-',
+    }),
     active: [...enabled.services.keys()],
     isWhole,
     variables,
@@ -120,4 +124,6 @@ const joinProjects = (one: Project, other: Project): Project => ({
   services: new Map([...other.services, ...one.services]),
   networks: new Map([...other.networks, ...one.networks]),
   volumes: new Map([...(other.volumes ?? []), ...(one.volumes ?? [])]),
+  secrets: new Map([...(other.secrets ?? []), ...(one.secrets ?? [])]),
+  configs: new Map([...(other.configs ?? []), ...(one.configs ?? [])]),
 })

@@ -7,5 +7,7 @@ import { type Invocation, toWords } from './arguments.ts'
 export const printNotice = (text: string): void => console.error(`starling: ${toPrintable(text)}`)
 
 /** Writes another command for the same project. */
-export const formatCommand = ({ globals }: Invocation, ...words: string[]): string =>
-  ['starling', 'compose', ...toWords(globals), ...words].map(quoteShellWord).join(' ')
+export const formatCommand = ({ globals, isCluster }: Invocation, ...words: string[]): string =>
+  ['starling', 'compose', ...(isCluster ? ['--cluster'] : []), ...toWords(globals), ...words]
+    .map(quoteShellWord)
+    .join(' ')

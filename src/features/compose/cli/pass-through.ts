@@ -6,8 +6,6 @@ import { CommandError } from '../../../cli/session.ts'
 import { compareStrings } from '../../../core/text/compare-strings.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { CodedError } from '../../../ports/errors.ts'
-import { createDockerClient } from '../../docker/docker-client.ts'
-import { composeLabelKey } from '../../docker/workload.ts'
 import { hasLastingData } from '../core/plan/limits.ts'
 import type { ServicePlacement } from '../core/plan/placement.ts'
 import type { Project } from '../core/plan/project.ts'
@@ -16,24 +14,24 @@ import {
   placementsElsewhere,
   stateAndHealthOf,
 } from '../core/plan/whereabouts.ts'
-import { dataMountsOf, listContainers } from '../list-containers.ts'
+import { dataMountsOf, listContainers, projectFilterOf } from '../list-containers.ts'
 import { hasAnyFlag, hasFlag, isDryRun, servicesNamedIn, valuesOf } from './arguments.ts'
 import { readVariables } from './compose-variables.ts'
 import { ComposeExit } from './docker-compose.ts'
-import { findDockerSocket } from './docker-host.ts'
 import type { CommandContext } from './findings.ts'
 import { findPipe, readProject } from './load-project.ts'
 import { printNotice } from './notice.ts'
 import { removedOrphans } from './orphans.ts'
+import { listAddressedServices, releaseAddresses } from './stack-addresses.ts'
 
 /** These work on one container, and fail without it. Asking only then keeps them quick. */
-const commandsOnOne = ['attach', 'commit', 'cp', 'exec', 'export', 'port']
+export const commandsOnOne = ['attach', 'commit', 'cp', 'exec', 'export', 'port']
 const commandsOnMany =
   'down events images kill logs pause ps restart rm start stats stop top unpause volumes wait'.split(
     ' ',
   )
 
-interface Located {
+export interface Located {
   readonly name: string
   /** Undefined if Compose works from the project's name alone. */
   readonly project: Project | undefined
@@ -44,16 +42,19 @@ export async function passThrough(context: CommandContext, args: readonly string
   const { invocation, compose } = context
   const { command } = invocation
   const run = () => compose.run({ words: args })
-  // The agent knows nothing of another host's Docker.
-  const isLocal = await findDockerSocket().then(Boolean, () => false)
-  if (isLocal && commandsOnOne.includes(command))
+  if (commandsOnOne.includes(command))
     return run().catch(async (thrown) => {
       const placements = compose.interruption.aborted ? [] : await placementsMet(context)
       printAbsent(placements)
       throw thrown
     })
-  if (!isLocal || !commandsOnMany.includes(command)) return run()
-  if (command === 'down' || command === 'rm') return remove(context, run)
+  if (!commandsOnMany.includes(command)) return run()
+  if (command === 'down' || command === 'rm') {
+    const located = await locate(context)
+    const addressed = located ? await listAddressedServices(context.host, located.name) : []
+    await remove(context, run, located)
+    return isDryRun(invocation) ? undefined : releaseAddresses(context.agent, addressed, 0)
+  }
   if (command === 'ps') {
     const locating = placementsMet(context)
     return list(context, await run().then(() => locating))
@@ -80,15 +81,18 @@ export async function forget(context: CommandContext): Promise<void> {
 }
 
 /** While the data is still on this host, no other host may take its services for new. */
-async function remove(context: CommandContext, run: () => Promise<void>): Promise<void> {
-  const { invocation, agent, compose } = context
+export async function remove(
+  context: CommandContext,
+  run: () => Promise<void>,
+  located: Located | undefined,
+): Promise<void> {
+  const { invocation, agent, compose, host } = context
   const { command, options, operands } = invocation
   const isDown = command === 'down' && !isDryRun(invocation)
   const removesVolumes = isDown && hasFlag(options, 'volumes', 'v')
   const missing =
-    (removesVolumes || (isDown && operands.length > 0)) && (await agent.findMissingPermission())
+    (removesVolumes || (isDown && operands.length > 0)) && (await host.findMissingPermission())
   if (missing) throw new CommandError('unreachable', missing)
-  const located = await locate(context)
   describeWhereabouts(placementsOfNamed(context, located)).forEach(printNotice)
   const isEmptied =
     removesVolumes && located && (await isEmptiedByDown(context, located).catch(ignoreRefusal))
@@ -125,10 +129,7 @@ async function isEmptiedByDown(
 ): Promise<boolean> {
   if (!project || hasLastingData(project)) return false
   if (!worksByName(context)) return true
-  const engine = createDockerClient(`unix://${await findDockerSocket()}`)
-  const containers = await listContainers(engine, {
-    label: [`${composeLabelKey('project')}=${name}`],
-  })
+  const containers = await listContainers(context.host.engine, projectFilterOf(name))
   return (
     containers.length > 0 && !containers.flatMap(dataMountsOf).some(({ Type }) => Type === 'bind')
   )
@@ -173,7 +174,7 @@ async function locate(context: CommandContext): Promise<Located | undefined> {
   const { invocation, agent } = context
   const identity = await identify(context).catch(ignoreRefusal)
   if (!identity) return undefined
-  const missing = await agent.findMissingPermission()
+  const missing = await context.host.findMissingPermission()
   if (missing) printNotice(`the services of other hosts are unknown: ${missing}`)
   const services = [...servicesNamedIn(invocation), ...(identity.project?.services.keys() ?? [])]
   const placements = await agent.glance(identity.name, services).catch(ignoreRefusal)
@@ -186,7 +187,7 @@ export const worksByName = ({
 }: Pick<CommandContext, 'invocation'>): boolean =>
   valuesOf(globals, 'project-name').length > 0 && valuesOf(globals, 'file').length === 0
 
-async function identify(context: CommandContext): Promise<Omit<Located, 'placements'>> {
+export async function identify(context: CommandContext): Promise<Omit<Located, 'placements'>> {
   const { invocation, compose } = context
   const { globals, command } = invocation
   const given = valuesOf(globals, 'project-name').at(-1)
@@ -206,6 +207,6 @@ async function identify(context: CommandContext): Promise<Omit<Located, 'placeme
   }
 }
 
-function ignoreRefusal(thrown: unknown): undefined {
+export function ignoreRefusal(thrown: unknown): undefined {
   if (!(thrown instanceof ComposeExit || thrown instanceof CodedError)) throw thrown
 }

@@ -1,8 +1,9 @@
 /** Works out which services a command means on this host. */
 
-import { assignedServices, defaultServices } from '../core/plan/placement.ts'
+import { admitsHost } from '../core/plan/constraints.ts'
+import { assignedServices, defaultServices, isAssigned } from '../core/plan/placement.ts'
 import { replicasOf, withDependencies } from '../core/plan/project.ts'
-import { admitsHost } from '../core/plan/stack.ts'
+import { type Share, shareOf } from '../core/plan/stack.ts'
 import { composeLabelOf } from '../list-containers.ts'
 import {
   hasFlag,
@@ -82,6 +83,13 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
     }),
   }
 }
+
+export const shareOnHost = ({ project, placements, status }: Findings, name: string): Share =>
+  shareOf(
+    project.services.get(name) ?? {},
+    placements.flatMap((each) => (each.service === name && isAssigned(each) ? each.node : [])),
+    status.node,
+  )
 
 export const newInFile = ({ project, survey: { knownServices } }: Findings): string[] =>
   [...project.services.keys()].filter(

@@ -5,28 +5,34 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { standingOfNewCopy } from '../core/copies.ts'
 import { aliasWordsOf, summarizeFile } from '../core/plan/file-summary.ts'
-import { formatOverride } from '../core/plan/override.ts'
+import { formatOverride, type ServiceExtras } from '../core/plan/override.ts'
 import { composeLabelOf } from '../list-containers.ts'
+import { adaptContainer } from './adapt-container.ts'
 import { appendOverride } from './append-override.ts'
-import { isDryRun, toWords } from './arguments.ts'
-import { protectionOf } from './checks.ts'
+import { hasFlag, isDryRun, toWords } from './arguments.ts'
+import { createsContainers, protectionOf } from './checks.ts'
 import { ContainerHooks } from './container-hooks.ts'
 import type { ComposeCall } from './docker-compose.ts'
 import { serveDockerProxy } from './docker-proxy.ts'
 import { digestOfFile } from './file-digest.ts'
 import type { Findings } from './findings.ts'
+import { Replacements } from './replacements.ts'
 import type { Reservation } from './reservation.ts'
-import { createsServices, type Selection } from './selection.ts'
+import { createsServices, type Selection, shareOnHost } from './selection.ts'
+import { digestOfFiles, readTravellingFiles, type TravellingFile } from './travelling-files.ts'
 
 export class Session implements AsyncDisposable {
   readonly found: Findings
   readonly selection: Selection
   readonly #cleanup = new AsyncDisposableStack()
+  readonly #replacements: Replacements
+  readonly #files = new Map<string, readonly TravellingFile[]>()
   #extra: ComposeCall = { words: [] }
 
   constructor(found: Findings, selection: Selection) {
     this.found = found
     this.selection = selection
+    this.#replacements = new Replacements(found)
   }
 
   /** Writes the override, and returns its path. */
@@ -36,16 +42,28 @@ export class Session implements AsyncDisposable {
     const directory = await mkdtemp(join(tmpdir(), 'starling-compose-'))
     this.#cleanup.defer(() => rm(directory, { recursive: true, force: true }))
     const path = join(directory, 'override.yaml')
-    await writeFile(path, formatOverride(plan, { here: this.selection.here, links }))
+    const { here, present } = this.selection
+    const extras = new Map<string, ServiceExtras>()
+    for (const name of present) {
+      const files =
+        createsContainers(invocation.command) && links.length === 0
+          ? await readTravellingFiles(this.found, name)
+          : []
+      this.#files.set(name, files)
+      extras.set(name, {
+        replicas: shareOnHost(this.found, name).replicas,
+        filesDigest: files.length > 0 ? digestOfFiles(files) : undefined,
+      })
+    }
+    await writeFile(path, formatOverride(plan, { here, links, extras }))
     this.#extra = await appendOverride(this.found, invocation.globals, path)
     return path
   }
 
-  /** Writes the override, starts the proxy, and tells the agent of the file and the existing containers. */
-  async prepare(reservation: Reservation): Promise<void> {
-    const { plan, project, agent, invocation, docker, survey } = this.found
+  /** Starts the proxy, and tells the agent of the file and the existing containers. */
+  async prepare(reservation: Reservation, overridePath: string): Promise<void> {
+    const { plan, project, agent, invocation, docker, host, survey } = this.found
     const { here, selected, added } = this.selection
-    const overridePath = await this.writeOverride()
     const needsIsolation = protectionOf(this.found, this.selection) !== undefined
     const isFree = (name: string) => !this.found.placements.some(({ service }) => service === name)
     const wanted = [...new Set([...added, ...survey.unfinished.filter(isFree)])]
@@ -65,9 +83,16 @@ export class Session implements AsyncDisposable {
         Math.floor(Date.now() / 1_000),
       ),
     }))
+    const replacements = this.#replacements
+    const startsContainers =
+      ['up', 'watch'].includes(invocation.command) && !hasFlag(invocation.options, 'no-start')
     const hooks = new ContainerHooks({
+      replacements: startsContainers ? replacements : undefined,
+      files: this.#files,
+      adapt: (definition) => adaptContainer(this.found, definition),
       plan,
       docker,
+      engine: host.engine,
       overridePath,
       directory: survey.directory,
       services: [...here, ...selected],
@@ -79,7 +104,15 @@ export class Session implements AsyncDisposable {
     })
     const socket = join(overridePath, '../docker.sock')
     this.#cleanup.use(
-      await serveDockerProxy({ path: socket, dockerSocket: docker.dockerSocket }, hooks),
+      await serveDockerProxy(
+        { path: socket, dockerSocket: host.dockerSocket },
+        {
+          create: (...args) => hooks.create(...args),
+          connect: (...args) => hooks.connect(...args),
+          intercept: (...args) => replacements.intercept(...args),
+          hides: replacements.hides,
+        },
+      ),
     )
     this.#extra = { ...this.#extra, socket }
     if (isDryRun(invocation)) return
@@ -96,6 +129,12 @@ export class Session implements AsyncDisposable {
       ...hooks.existingDeclarations(),
     })
     reservation.release(add)
+    if (startsContainers) await replacements.resume(this.selection.present)
+  }
+
+  /** Waits for a run of Compose, and for the updates that it has begun. Their failure says more than Compose's. */
+  finishing(running: Promise<void>): Promise<void> {
+    return running.finally(() => this.#replacements.finish())
   }
 
   /** Returns a call of Compose with the operator's global options and the override. */

@@ -186,6 +186,12 @@ class Compose implements FeatureStateMachine, DeclaredNetworksView {
     return [...new Set(foreign.flatMap(namesInDocker))]
   }
 
+  get nodesWithServices(): NodeId[] {
+    const { index } = this.#directory
+    const isAssigned = (line: string) => isServiceLine(line) && line.split(' ')[1] !== 'plain'
+    return [...index.nodes].filter((node) => allLinesOfList(index.listOf(node)).some(isAssigned))
+  }
+
   /** The programs for which containers of other hosts have labels. */
   get labelReadersElsewhere(): string[] {
     const { self } = this.#context.config

@@ -68,10 +68,13 @@ export const formatMemberLines = memoized((leases: ContainerLeases): string[] =>
   const [{ workload }] = leases
   const declaration = workload && declarationOf(workload)
   if (!workload || !declaration?.networks.length) return []
+  const isHidden = declaration.isBalanced && workload.state !== undefined
   const words = spanningNetworksOf(declaration).flatMap(
     ({ name: network, aliases, isInternal }) => [
       ...(isInternal ? [internalWord(network)] : []),
-      ...aliases.concat(namesOnAllNetworks(workload)).map((name) => nameWord({ network, name })),
+      ...(isHidden ? [] : aliases)
+        .concat(namesOnAllNetworks(workload))
+        .map((name) => nameWord({ network, name })),
     ],
   )
   const addresses = leases.map(({ address }) => address.text).join()

@@ -31,6 +31,13 @@ export interface ComposeProjectResponse {
   readonly files: readonly PublishedFileInfo[]
   readonly knownServices: readonly string[]
   readonly pools: readonly string[]
+  readonly network: LastNetworkInfo | null
+  readonly nodes: readonly string[]
+}
+
+export interface LastNetworkInfo {
+  readonly name: string
+  readonly mtu: number
 }
 
 export interface PublishedFileInfo {
@@ -67,6 +74,12 @@ export interface AssignComposeRequest {
   readonly reservation: ReservationInfo | null
   readonly sweep: boolean
   readonly standings: readonly StandingInfo[]
+  readonly drain: DrainInfo | null
+}
+
+export interface DrainInfo {
+  readonly containers: readonly string[]
+  readonly durationMs: number
 }
 
 export interface StandingInfo {

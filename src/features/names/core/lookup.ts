@@ -56,8 +56,8 @@ function answerShortName(query: Query, name: string): Answer | undefined {
   const direct = lookUp(query, networks, name)
   if (direct) return direct.length > 0 ? found(direct) : { kind: 'missing' }
   const tasks = lookUpTasks(query, networks, name)
-  // `tasks.app` may be a public domain. Only beside a service address does it say more than `app`.
-  const yields = !serviceNamed(query, inDomain(service, domain))
+  // `tasks.app` may be a public domain. It says more than `app` only beside a service address, and in a stack file.
+  const yields = !declaration?.isInStack && !serviceNamed(query, inDomain(service, domain))
   if (tasks?.length) return { kind: 'addresses', addresses: tasks, yields }
   if (!declaration) return deadEndFor(query, name)
   // A service keeps its address while it has no containers, so that a proxy can start.
@@ -146,7 +146,22 @@ function containersOn(
     if (at < 0) containers.push(addresses)
     else if (kind === 'fixed') containers[at] = addresses
   }
-  return { containers, serviceName: lines[0] && `${name}.${projectIn(lines[0]) ?? project}` }
+  return {
+    containers,
+    serviceName: lines[0] && serviceNameIn(lines[0], { name, network, project }),
+  }
+}
+
+/** In a stack file, STACK_SERVICE is another name of the service. */
+function serviceNameIn(
+  line: string,
+  asked: Record<'name' | 'network' | 'project', string>,
+): string {
+  const project = projectIn(line) ?? asked.project
+  const short = asked.name.startsWith(`${project}_`) && asked.name.slice(project.length + 1)
+  const isAlias =
+    short && line.split(' ').includes(nameWord({ network: asked.network, name: short }))
+  return `${isAlias ? short : asked.name}.${project}`
 }
 
 const inDomain = (name: string, domain = ''): string => (domain ? `${name}.${domain}` : name)

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { unknownConstraintsOf } from '../../../../src/features/compose/core/plan/constraints.ts'
 import {
   findUnmetDependencies,
   startableServices,
@@ -12,7 +13,6 @@ import {
   yieldsTo,
 } from '../../../../src/features/compose/core/plan/placement.ts'
 import type { Dependency, Service } from '../../../../src/features/compose/core/plan/project.ts'
-import { unknownConstraintsOf } from '../../../../src/features/compose/core/plan/stack.ts'
 import { describeWhereabouts } from '../../../../src/features/compose/core/plan/whereabouts.ts'
 import { planOf } from './plans.ts'
 

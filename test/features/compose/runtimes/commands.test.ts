@@ -100,8 +100,7 @@ test('the commands of Compose across two hosts', (t) =>
           mesh: { driver: 'overlay', attachable: true, name: 'mesh' },
         },
       })
-      const [, second] = await onBoth((host) => stack.run(host, 'up -d'))
-      assert.match(second, /deploy.update_config has no effect/)
+      await onBoth((host) => stack.run(host, 'up -d'))
       const placed = await onBoth((host) => stack.services(host))
       assert.deepEqual(
         placed.map((each) => each.replace('anywhere ', '')),

@@ -19,6 +19,9 @@ export interface Endpoint {
 }
 
 export interface ContainerDefinition {
+  readonly Image?: string
+  readonly Hostname?: string
+  readonly Env?: readonly string[] | null
   readonly Labels?: Readonly<Record<string, string>> | null
   readonly MacAddress?: string
   readonly HostConfig: {

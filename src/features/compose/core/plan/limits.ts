@@ -12,7 +12,7 @@ import {
   supportsGatewayPriorities,
   wayOutOf,
 } from './networks.ts'
-import { companionsOf, type Project } from './project.ts'
+import { companionsOf, type Project, type VolumeDefinition } from './project.ts'
 import { isGlobal } from './stack.ts'
 
 export type Split = Record<'here' | 'elsewhere', readonly string[]>
@@ -114,22 +114,16 @@ export function findSplitVolumes(
   })
 }
 
-const isOnNetwork = ({
-  driver = 'local',
-  driver_opts,
-}: {
-  driver?: string
-  driver_opts?: { type?: string }
-} = {}): boolean =>
+export const isOnNetwork = ({ driver = 'local', driver_opts }: VolumeDefinition = {}): boolean =>
   driver !== 'local' || /^(nfs|cifs|smb|ceph|gluster)/.test(driver_opts?.type ?? '')
 
-export function networkWarnings({ project, networks }: Plan, split: Split): string[] {
+export function networkWarnings({ project, networks, host }: Plan, split: Split): string[] {
   return networks.flatMap(({ key, name, external, internal, fate, localPart, driver }) => {
     const attachmentOf = (name: string) => project.services.get(name)?.networks?.[key]
     const [here = [], elsewhere = []] = [split.here, split.elsewhere].map((names) =>
       names.filter((name) => isOn(project.services.get(name) ?? {}, key)),
     )
-    if (external && !internal && here.length > 0 && fate === 'replaced')
+    if (external && !internal && here.length > 0 && !host.dockerNetworks.has(name))
       return `Docker has no network ${name} here, so it counts as an open one: if it is to be internal or have options, create it first`
     const isOfSwarm = fate === 'local' && driver === 'overlay'
     if (!localPart || isOfSwarm || here.length === 0 || elsewhere.length === 0) return []

@@ -9,7 +9,13 @@ import type { Prefix } from '../../../../core/ip/prefix.ts'
 import { compareStrings } from '../../../../core/text/compare-strings.ts'
 import { fnv1a } from '../../../../core/text/fnv1a.ts'
 import { saltPrefixOf } from '../local-services.ts'
-import type { Attachment, Network, Project, Service } from './project.ts'
+import {
+  type Attachment,
+  type Network,
+  type Project,
+  type Service,
+  stackNamesOf,
+} from './project.ts'
 
 export interface HostFacts {
   readonly node: string
@@ -102,7 +108,15 @@ function planNetwork(
   host: HostFacts,
 ): PlannedNetwork {
   const { key, name, external } = written
-  const existing = external ? host.dockerNetworks.get(name) : undefined
+  const namesake = host.dockerNetworks.get(name)
+  // Only Swarm's own tasks can join its leftovers, and their names are taken.
+  if (namesake?.driver === 'overlay' && !(external && namesake.attachable))
+    return {
+      ...written,
+      fate: 'replaced',
+      internal: Boolean(written.internal || namesake.internal),
+    }
+  const existing = external ? namesake : undefined
   const network = {
     ...written,
     ...existing,
@@ -160,13 +174,15 @@ function planMember(
   const declaration = {
     networks: attachments.map(([network, { aliases = [] }]) => ({
       name: network.name,
-      aliases: [...new Set([name, ...aliases])],
+      aliases: [...new Set([name, ...aliases, ...stackNamesOf(project, name)])],
       isInternal: network.internal || undefined,
       isFixed: (network.fate === 'kept' && network.localPart !== undefined) || undefined,
       isLocal: network.fate === 'local' || undefined,
     })),
     hostname: service.hostname,
     links: links.length > 0 ? links : undefined,
+    isInStack: service.stack && (true as const),
+    isBalanced: service.stack?.isBalanced || undefined,
     hasOwnDns: ownDns.length > 0 || undefined,
     hasGatewayPriority: needsGatewayPriority({ attachments }, host) || undefined,
     salt: saltPrefixOf(host.node) + (fnv1a(service.image ?? '') >>> 0).toString(16),

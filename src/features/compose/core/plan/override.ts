@@ -4,7 +4,7 @@ import { isInternalOnly, networksLabelKey } from '../../../../core/addresses/dec
 import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { traefikNetworkLabel, traefikNetworkOf } from './label-readers.ts'
 import { hostBindingOf, isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
-import { dependenciesOf, type Project, type Service } from './project.ts'
+import { dependenciesOf, type Project, replicasOf, type Service } from './project.ts'
 import { resolversOf, searchDomainsOf } from './resolv-conf.ts'
 
 export interface OverrideScope {
@@ -12,9 +12,17 @@ export interface OverrideScope {
   readonly here: readonly string[]
   /** The links of all members, if another tool creates the containers. Otherwise the proxy adds them. */
   readonly links: readonly string[]
+  /** What differs from host to host, by service. */
+  readonly extras?: ReadonlyMap<string, ServiceExtras>
+}
+
+export interface ServiceExtras {
+  readonly replicas: number
+  readonly filesDigest: string | undefined
 }
 
 const ourKey = 'starling-cluster'
+const filesLabel = 'starling-files'
 
 export function formatOverride(plan: Plan, scope: OverrideScope): string {
   const { project, members, host } = plan
@@ -33,6 +41,8 @@ export function formatOverride(plan: Plan, scope: OverrideScope): string {
       ...(local.length === all.length && links.length > 0
         ? [merge('depends_on', Object.fromEntries(all))]
         : []),
+      ...labelLines(plan, name, scope),
+      ...stackLines(project.services.get(name) ?? {}, scope.extras?.get(name)),
       ...(member ? memberLines(plan, member, scope) : []),
     ]
     return lines.length > 0
@@ -49,14 +59,16 @@ export function formatOverride(plan: Plan, scope: OverrideScope): string {
 
 /** True if `merged` is the project `read`, but for the keys that the override changes. It may lack some services. */
 export function isSameProject({ read, merged }: Record<'read' | 'merged', Project>): boolean {
-  const overridden = 'depends_on links networks dns dns_opt dns_search ports external_links'.split(
-    ' ',
-  )
+  const overridden = [
+    ...'depends_on links networks dns dns_opt dns_search ports external_links'.split(' '),
+    ...['restart', 'deploy', 'stack'],
+  ]
+  const ownLabels = [networksLabelKey, traefikNetworkLabel, filesLabel]
+  const without = (keys: readonly string[], all: object = {}) =>
+    Object.fromEntries(Object.entries(all).filter(([key]) => !keys.includes(key)))
   const restOf = ({ labels, ...service }: Service = {}) => [
-    Object.entries(service).filter(([key]) => !overridden.includes(key)),
-    Object.entries(labels ?? {}).filter(
-      ([key]) => key !== networksLabelKey && key !== traefikNetworkLabel,
-    ),
+    without(overridden, service),
+    without(ownLabels, labels),
   ]
   return (
     read.name === merged.name &&
@@ -80,18 +92,45 @@ export const toYaml = (value: unknown): string =>
     (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
   )
 
-function memberLines(plan: Plan, member: PlannedMember, { links }: OverrideScope): string[] {
-  // Another tool mounts no resolv.conf.
-  const search = links.length > 0 ? searchDomainsOf(plan, member) : []
-  return [
-    ...(search.length > 0 ? [replace('dns_search', search)] : []),
-    merge('labels', {
+function labelLines(plan: Plan, name: string, { links, extras }: OverrideScope): string[] {
+  const { stack, labels } = plan.project.services.get(name) ?? {}
+  const member = plan.members.find((each) => each.name === name)
+  const search = member ? printedSearchDomainsOf(plan, member, links) : []
+  const all = Object.entries({
+    ...(stack && labels),
+    ...(member && {
       [networksLabelKey]: JSON.stringify({
         ...member.declaration,
         ...(search.length > 0 && { search }),
       }),
-      [traefikNetworkLabel]: traefikNetworkOf(plan, member),
     }),
+    [filesLabel]: extras?.get(name)?.filesDigest,
+  }).concat(member ? [[traefikNetworkLabel, traefikNetworkOf(plan, member)]] : [])
+  const written = all.filter(([, value]) => value !== undefined)
+  return written.length > 0 ? [merge('labels', Object.fromEntries(written))] : []
+}
+
+/** Compose would prefer `restart_policy`, and Docker refuses some of what that can say. */
+function stackLines(service: Service, extras: ServiceExtras | undefined): string[] {
+  if (!service.stack) return []
+  const deploy = [
+    ...(service.deploy?.restart_policy ? [replace('restart_policy', {})] : []),
+    ...(extras && extras.replicas !== replicasOf(service)
+      ? [merge('replicas', extras.replicas)]
+      : []),
+  ]
+  const nested = deploy.length > 0 ? ['deploy:', ...deploy.map((line) => `  ${line}`)] : []
+  return [merge('restart', service.restart), ...nested]
+}
+
+/** Another tool mounts no resolv.conf. */
+const printedSearchDomainsOf = (plan: Plan, member: PlannedMember, links: readonly string[]) =>
+  links.length > 0 ? searchDomainsOf(plan, member) : []
+
+function memberLines(plan: Plan, member: PlannedMember, { links }: OverrideScope): string[] {
+  const search = printedSearchDomainsOf(plan, member, links)
+  return [
+    ...(search.length > 0 ? [replace('dns_search', search)] : []),
     ...networkLines(plan, member),
     replace('dns', resolversOf(plan, member)),
     ...resolverOptionLines(plan, member),

@@ -1,8 +1,9 @@
 /** Decides which services a command is about, and which of them it gives to this host. */
 
 import type { Copy } from '../copies.ts'
+import { admitsHost, pinnedHostOf } from './constraints.ts'
 import { companionsOf, type Project } from './project.ts'
-import { admitsHost, isGlobal, pinnedHostOf } from './stack.ts'
+import { isGlobal } from './stack.ts'
 
 export interface ServicePlacement extends Copy {
   readonly service: string

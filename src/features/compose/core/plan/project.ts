@@ -5,7 +5,9 @@ export interface Project {
   readonly services: ReadonlyMap<string, Service>
   /** By their keys in the file. */
   readonly networks: ReadonlyMap<string, Network>
-  readonly volumes?: ReadonlyMap<string, object>
+  readonly volumes?: ReadonlyMap<string, VolumeDefinition>
+  readonly secrets?: ReadonlyMap<string, FileDefinition>
+  readonly configs?: ReadonlyMap<string, FileDefinition>
   /** Joins the parts of a container's name. It is `_` with `--compatibility`. */
   readonly separator?: '-' | '_'
 }
@@ -15,6 +17,9 @@ export const servicesMax = 500
 
 export interface Service {
   readonly image?: string
+  readonly build?: object
+  readonly pull_policy?: string
+  readonly platform?: string
   readonly entrypoint?: readonly string[] | null
   readonly command?: readonly string[] | null
   readonly profiles?: readonly string[]
@@ -41,20 +46,65 @@ export interface Service {
   readonly dns?: readonly string[]
   readonly dns_search?: readonly string[]
   readonly dns_opt?: readonly string[]
-  readonly ports?: readonly { readonly host_ip?: string; readonly target?: number }[]
+  readonly ports?: readonly Port[]
   readonly volumes?: readonly Volume[]
-  readonly configs?: readonly { readonly target?: string }[]
-  readonly secrets?: readonly { readonly target?: string }[]
+  readonly configs?: readonly FileReference[]
+  readonly secrets?: readonly FileReference[]
   readonly restart?: string
   readonly volumes_from?: readonly string[]
   readonly privileged?: boolean
   readonly cap_add?: readonly string[]
+  /** Set in a stack file. Only the ready containers of a balanced service get connections, and they are updated in turns. */
+  readonly stack?: { readonly isBalanced: boolean }
 }
 
 export interface Deploy {
   readonly replicas?: number
   readonly mode?: string
-  readonly placement?: { readonly constraints?: readonly string[] }
+  readonly labels?: Readonly<Record<string, string>>
+  readonly endpoint_mode?: string
+  readonly placement?: {
+    readonly constraints?: readonly string[]
+    readonly preferences?: readonly object[]
+    readonly max_replicas_per_node?: number
+  }
+  readonly resources?: { readonly reservations?: { readonly generic_resources?: object } }
+  readonly restart_policy?: Readonly<
+    Partial<Record<'condition' | 'delay' | 'window', string> & { max_attempts: number }>
+  >
+  readonly update_config?: Readonly<
+    Partial<
+      Record<'order' | 'failure_action' | 'delay' | 'monitor', string> &
+        Record<'parallelism' | 'max_failure_ratio', number>
+    >
+  >
+}
+
+export interface VolumeDefinition {
+  readonly name?: string
+  readonly driver?: string
+  readonly driver_opts?: { readonly type?: string }
+}
+
+interface Port {
+  readonly host_ip?: string
+  readonly target?: number
+  readonly published?: string
+  readonly mode?: string
+}
+
+interface FileDefinition {
+  readonly file?: string
+  readonly external?: boolean
+}
+
+export interface FileReference {
+  readonly source?: string
+  readonly target?: string
+  readonly uid?: string
+  readonly gid?: string
+  /** Text is octal. */
+  readonly mode?: string | number
 }
 
 export interface Dependency {
@@ -82,6 +132,7 @@ export interface Network {
   readonly name: string
   readonly external?: boolean
   readonly internal?: boolean
+  readonly attachable?: boolean
   readonly enable_ipv6?: boolean
   readonly driver?: string
   readonly driver_opts?: Readonly<Record<string, string>>
@@ -91,12 +142,21 @@ export interface Network {
 export function parseProject(json: string): Project {
   // Compose doubles each `$`, so that it can read its output again.
   const text = json.replaceAll('$$', () => '$')
-  const { name, services = {}, networks = {}, volumes = {} } = JSON.parse(text)
+  const {
+    name,
+    services = {},
+    networks = {},
+    volumes = {},
+    secrets = {},
+    configs = {},
+  } = JSON.parse(text)
   return {
     name,
     services: new Map(Object.entries(services)),
     networks: new Map(Object.entries(networks)),
     volumes: new Map(Object.entries(volumes)),
+    secrets: new Map(Object.entries(secrets)),
+    configs: new Map(Object.entries(configs)),
   }
 }
 
@@ -109,6 +169,10 @@ export const containerNamesOf = (project: Project, name: string): string[] => {
     [project.name, name, at + 1].join(project.separator ?? '-'),
   )
 }
+
+/** Swarm calls a service STACK_SERVICE. */
+export const stackNamesOf = ({ name, services }: Project, service: string): string[] =>
+  services.get(service)?.stack ? [`${name}_${service}`] : []
 
 /** Returns the services without which this one cannot even be created, each with the key that says so. */
 export const companionsOf = (service: Service): Record<'key' | 'companion', string>[] => [

@@ -1,66 +1,132 @@
-/** Reads the keys of `deploy` that a Swarm stack file brings, and that Compose ignores. */
+/** Gives the keys of a stack file the meaning that they have in Swarm. */
 
-import { formatShortList } from '../../../../core/text/format-list.ts'
-import type { Project, Service } from './project.ts'
+import { dependenciesOf, type Project, replicasOf, type Service } from './project.ts'
 
-interface HostConstraint {
-  readonly host: string
-  readonly isWanted: boolean
+/** The keys of `deploy` that Compose ignores. One of them makes a file a stack file. */
+const swarmKeys = [
+  ...['mode', 'labels', 'endpoint_mode', 'update_config', 'rollback_config'],
+  ...['placement.constraints', 'placement.preferences', 'placement.max_replicas_per_node'],
+  ...['restart_policy.delay', 'restart_policy.window'],
+  ...['resources.reservations.cpus', 'resources.reservations.generic_resources'],
+]
+
+/** Returns any other project as it is. */
+export function withSwarmMeaning(project: Project): Project {
+  const isStack =
+    project.networks.values().some(({ driver }) => driver === 'overlay') ||
+    project.services
+      .values()
+      .some(
+        ({ deploy, ports = [] }) =>
+          swarmKeys.some((path) => valueAt(deploy, path) !== undefined) ||
+          ports.some(({ mode }) => mode === 'host'),
+      )
+  if (!isStack) return project
+  const jobs = jobsOf(project)
+  const services = Array.from(
+    project.services,
+    ([name, service]) => [name, asInSwarm(service, { isJob: jobs.includes(name) })] as const,
+  )
+  return { ...project, services: new Map(services) }
 }
+
+const valueAt = (root: unknown, path: string): unknown =>
+  path.split('.').reduce((value, key) => Object(value)[key], root)
+
+function asInSwarm(service: Service, { isJob }: { isJob: boolean }): Service {
+  const { deploy = {}, labels, provider, network_mode } = service
+  if (provider) return service
+  const { order, failure_action } = deploy.update_config ?? {}
+  // A single container that stops first keeps its address, so it needs no other.
+  const isBalanced =
+    !isJob &&
+    (replicasOf(service) > 1 ||
+      isGlobal(service) ||
+      order === 'start-first' ||
+      failure_action === 'rollback' ||
+      deploy.endpoint_mode !== undefined)
+  const hasAddress = isBalanced && deploy.endpoint_mode !== 'dnsrr' && !network_mode
+  return {
+    ...service,
+    labels: { ...(hasAddress && { 'starling.address': 'auto' }), ...labels, ...deploy.labels },
+    restart: restartOf(service, { isJob }),
+    stack: { isBalanced },
+  }
+}
+
+function restartOf({ deploy = {}, restart }: Service, { isJob }: { isJob: boolean }): string {
+  const { condition, max_attempts, window } = deploy.restart_policy ?? {}
+  const limit = max_attempts && !window ? `:${max_attempts}` : ''
+  if (condition === 'none') return 'no'
+  if (condition === 'on-failure') return `on-failure${limit}`
+  if (restart && !condition) return restart
+  if (deploy.mode?.endsWith('-job')) return `on-failure${limit}`
+  return isJob ? 'no' : 'unless-stopped'
+}
+
+/** The services that are meant to end. */
+export const jobsOf = (project: Project): string[] =>
+  [...project.services].flatMap(([name, { deploy }]) => [
+    ...(deploy?.mode?.endsWith('-job') ? [name] : []),
+    ...dependenciesOf(project, name).flatMap(([other, { condition }]) =>
+      condition === 'service_completed_successfully' ? other : [],
+    ),
+  ])
 
 export const isGlobal = ({ deploy }: Service): boolean =>
   deploy?.mode?.startsWith('global') ?? false
 
-/** `hostNames` are the names under which this host is known. As in Swarm, their case does not matter. */
-export const admitsHost = (service: Service, hostNames: readonly string[]): boolean =>
-  hostConstraintsOf(service).every(
-    ({ host, isWanted }) =>
-      hostNames.some((each) => each.toLowerCase() === host.toLowerCase()) === isWanted,
-  )
+/** The replicas of one host. `firstSlot` counts across hosts, from 1. */
+export type Share = Record<'replicas' | 'firstSlot', number>
 
-export const pinnedHostOf = (service: Service): string | undefined =>
-  hostConstraintsOf(service).find(({ isWanted }) => isWanted)?.host
-
-export const unknownConstraintsOf = ({ deploy }: Service): string[] =>
-  (deploy?.placement?.constraints ?? []).filter((text) => !parseConstraint(text))
-
-export function deployWarnings({ services }: Project, names: readonly string[]): string[] {
-  const ignored = names.flatMap((name) =>
-    ignoredKeysOf(services.get(name) ?? {}).map((key) => ({ name, key })),
-  )
-  return Array.from(
-    Map.groupBy(ignored, ({ key }) => key),
-    ([key, all]) =>
-      `${key} has no effect without Swarm (${formatShortList(all.map(({ name }) => name))})`,
-  )
+/** In a stack file, `replicas` counts for all of a service's `nodes` together. Each gets at least one. */
+export function shareOf(service: Service, nodes: readonly string[], self: string): Share {
+  const total = replicasOf(service)
+  if (!service.stack || service.scale !== undefined || isGlobal(service) || total === 0)
+    return { replicas: total, firstSlot: 1 }
+  const all = [...new Set([...nodes, self])].sort()
+  const counts = all.map((_, at) => Math.max(1, Math.ceil((total - at) / all.length)))
+  const before = counts.slice(0, all.indexOf(self))
+  return {
+    replicas: counts[before.length] ?? 1,
+    firstSlot: before.reduce((sum, each) => sum + each, 1),
+  }
 }
 
-const hostConstraintsOf = ({ deploy }: Service): HostConstraint[] =>
-  (deploy?.placement?.constraints ?? []).flatMap((text) => parseConstraint(text) ?? [])
-
-function parseConstraint(text: string): HostConstraint | undefined {
-  const [, operator, host] = /^\s*node\.hostname\s*([=!]=)\s*(\S+)\s*$/i.exec(text) ?? []
-  return host ? { host, isWanted: operator === '==' } : undefined
+export interface UpdatePolicy {
+  readonly startsFirst: boolean
+  readonly rollsBack: boolean
+  /** 0 stands for all replicas at once. */
+  readonly parallelism: number
+  readonly delayMs: number
+  readonly monitorMs: number
 }
 
-const swarmKeys = [
-  'endpoint_mode',
-  'labels',
-  'placement.max_replicas_per_node',
-  'placement.preferences',
-  'resources.reservations.cpus',
-  'resources.reservations.generic_resources',
-  'restart_policy.delay',
-  'restart_policy.window',
-  'rollback_config',
-  'update_config',
-]
+export function updatePolicyOf(service: Service): UpdatePolicy {
+  const config = service.deploy?.update_config ?? {}
+  return {
+    startsFirst: config.order === 'start-first' && findExclusiveKey(service) === undefined,
+    rollsBack: config.failure_action === 'rollback',
+    parallelism: config.parallelism ?? 1,
+    delayMs: parseDurationMs(config.delay),
+    monitorMs: parseDurationMs(config.monitor),
+  }
+}
 
-function ignoredKeysOf({ deploy = {} }: Service): string[] {
-  const valueAt = (path: string) =>
-    path.split('.').reduce<unknown>((value, key) => Object(value)[key], deploy)
-  return [
-    ...swarmKeys.filter((path) => valueAt(path) !== undefined).map((path) => `deploy.${path}`),
-    ...(deploy.mode?.endsWith('-job') ? [`the job in deploy.mode: ${deploy.mode}`] : []),
-  ]
+export const hasFixedPort = ({ ports = [] }: Service): boolean =>
+  ports.some(({ published = '' }) => /^[1-9]\d*$/.test(published))
+
+/** Names a key that keeps a service's old and new container from running side by side. */
+export function findExclusiveKey(service: Service): string | undefined {
+  if (hasFixedPort(service)) return 'ports'
+  return [service, ...Object.values(service.networks ?? {})]
+    .flatMap((each) => Object.keys(each ?? {}))
+    .find((key) => /^(mac_address|ipv[46]_address|pre_stop)$/.test(key))
+}
+
+/** Reads a duration as Compose prints it, such as `1m30s`. Parts of a millisecond count as none. */
+export function parseDurationMs(text = ''): number {
+  const parts = [...text.matchAll(/([\d.]+)(h|ms|m|s)/g)]
+  const msIn = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 }
+  return parts.reduce((sum, [, count, unit]) => sum + Number(count) * msIn[unit as 'h'], 0)
 }
