@@ -40,6 +40,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'fast-path': async () => (await import('./fast-path.ts')).fastPath,
   'docker-start': async () => (await import('./docker-start.ts')).dockerStart,
   compose: async () => (await import('./compose.ts')).compose,
+  stack: async () => (await import('./stack.ts')).stack,
   'start-up': async () => (await import('./start-up.ts')).startUp,
   peers: async () => (await import('./peers.ts')).peers,
 }

@@ -18,7 +18,7 @@ export type ComposeVariables = Readonly<
 >
 
 /** The first version that knows `!override`. */
-const versionMin = [2, 24, 4] as const
+const overrideVersion = [2, 24, 4]
 
 const probeName = 'starling-probe'
 /** A project that shows the variables. Its second document tries `!override`. */
@@ -45,7 +45,7 @@ export async function readVariables(
     if (!(thrown instanceof ComposeExit)) throw thrown
   })
   const service = shown?.services.get('probe')
-  if (service?.dns_search?.length !== 1) await assertVersion(compose)
+  if (service?.dns_search?.length !== 1) await assertVersion(compose, overrideVersion)
   if (!shown) return process.env
   return {
     ...service?.environment,
@@ -56,7 +56,10 @@ export async function readVariables(
 export const isTrue = (text: string | null | undefined): boolean =>
   /^(y|1|t|true)$/i.test(text?.trim() ?? '')
 
-async function assertVersion(compose: DockerCompose): Promise<void> {
+export async function assertVersion(
+  compose: DockerCompose,
+  versionMin: readonly number[],
+): Promise<void> {
   const version = (await compose.capture({ words: ['version', '--short'] })).trim()
   const numbers = version.match(/\d+/g)?.map(Number) ?? []
   const difference = versionMin.map((each, at) => (numbers[at] ?? each) - each).find(Boolean) ?? 0

@@ -108,9 +108,9 @@ export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
     const name = writtenName.replace(successorName, '$2')
     const old = await replacements?.findPredecessor(service, writtenName)
     const send = async (completed: ContainerDefinition) => {
-      const [whole, write] = withCopiesOf(files.get(service) ?? [], completed, this.#deps)
-      const id = await sendAsItIs(whole)
-      if (id) await this.#removeIfFailed(id, write())
+      const id = await sendAsItIs(
+        await withCopiesOf(files.get(service) ?? [], completed, this.#deps),
+      )
       if (id && old) replacements?.add({ service, old: old.Id, next: id, name })
       return id
     }
@@ -167,15 +167,11 @@ export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
       : body
   }
 
-  #declare(id: string, declarations: Declarations): Promise<void> {
+  /** A container that the agent does not know would start without its files, so it is removed. */
+  async #declare(id: string, declarations: Declarations): Promise<void> {
     this.#undeclared.push(declarations)
-    return this.#removeIfFailed(id, this.#declareAll())
-  }
-
-  /** The container would start without its files. */
-  async #removeIfFailed(id: string, writing: Promise<void>): Promise<void> {
     try {
-      await writing
+      await this.#declareAll()
     } catch (thrown) {
       await this.#deps.engine.call('DELETE', `/containers/${id}`)
       throw thrown

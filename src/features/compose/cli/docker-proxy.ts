@@ -59,12 +59,13 @@ async function relay(
   { dockerSocket, hooks }: { dockerSocket: string; hooks: ProxyHooks },
 ): Promise<void> {
   const { method, url: path = '/' } = incoming
-  const send = async (body?: unknown): Promise<IncomingMessage> => {
+  /** Without `body`, the request passes as it arrives. */
+  const send = async (body?: string): Promise<IncomingMessage> => {
     const { 'content-length': _, ...withoutLength } = incoming.headers
-    const headers = body ? withoutLength : incoming.headers
+    const headers = body === undefined ? incoming.headers : withoutLength
     const outgoing = request({ socketPath: dockerSocket, method, path, headers })
-    // A creation goes on without its client, so that the container gets its files.
-    if (body) outgoing.end(JSON.stringify(body))
+    // What a hook sends goes on without its client, so that no container is left half done.
+    if (body !== undefined) outgoing.end(body)
     else {
       response.on('close', () => response.writableFinished || outgoing.destroy())
       incoming.pipe(outgoing)
@@ -81,9 +82,11 @@ async function relay(
   const url = new URL(path, 'http://docker')
   const [, network] = /\/networks\/(.+)\/connect$/.exec(url.pathname) ?? []
   if (method === 'POST' && network)
-    return reply(await send(hooks.connect(decodeURIComponent(network), await json(incoming))))
+    return reply(
+      await send(JSON.stringify(hooks.connect(decodeURIComponent(network), await json(incoming)))),
+    )
   const [, id = '', verb = method === 'DELETE' ? 'remove' : ''] =
-    /\/containers\/([\w.-]+)(?:\/(start|stop|rename))?$/.exec(url.pathname) ?? []
+    /^(?:\/v[\d.]+)?\/containers\/([\w.-]+)(?:\/(start|stop|rename))?$/.exec(url.pathname) ?? []
   if (id === 'json') {
     const answer = await send()
     if (answer.statusCode !== 200) return reply(answer)
@@ -93,17 +96,17 @@ async function relay(
   }
   if (!id || (id === 'create' ? method !== 'POST' : !verb)) return reply(await send())
   let finish = (): void => void response.writeHead(204).end()
-  const sendAndHold = async (body?: unknown): Promise<Buffer | undefined> => {
+  const sendAndHold = async (body: string): Promise<Buffer | undefined> => {
     const answer = await send(body)
     const bytes = await buffer(answer)
     finish = () => reply(answer, Readable.from([bytes]))
     return (answer.statusCode ?? 502) < 400 ? bytes : undefined
   }
   if (verb)
-    await hooks.intercept({ verb, id, query: url.search }, () => sendAndHold().then(Boolean))
+    await hooks.intercept({ verb, id, query: url.search }, () => sendAndHold('').then(Boolean))
   else
     await hooks.create(url, await json(incoming), (body) =>
-      sendAndHold(body).then((bytes) => bytes && JSON.parse(String(bytes)).Id),
+      sendAndHold(JSON.stringify(body)).then((bytes) => bytes && JSON.parse(String(bytes)).Id),
     )
   finish()
 }

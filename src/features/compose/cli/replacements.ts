@@ -15,7 +15,12 @@ import {
 import { labelReadersFor } from '../core/list.ts'
 import { replicasOf, type Service } from '../core/plan/project.ts'
 import { updatePolicyOf } from '../core/plan/stack.ts'
-import { type ListedContainer, listContainers, serviceOf } from '../list-containers.ts'
+import {
+  type ListedContainer,
+  listContainers,
+  projectFilterOf,
+  serviceOf,
+} from '../list-containers.ts'
 import { awaitReadiness } from './await-readiness.ts'
 import type { ContainerAction } from './docker-proxy.ts'
 import type { Findings } from './findings.ts'
@@ -31,6 +36,8 @@ interface Replacement {
   stopQuery?: string
   /** Set once the successor is being started. */
   outcome?: Promise<void>
+  /** True once one of the two containers has gone. An attached Compose may run long after that. */
+  isOver?: boolean
 }
 
 export const successorName = /^\/?([0-9a-f]{12})_(.*)/
@@ -63,19 +70,22 @@ export class Replacements {
 
   add(replacement: Replacement): void {
     this.#all.push(replacement)
+    this.#started = this.#started.filter(({ isOver }) => !isOver)
   }
 
   /** True if Compose believes that it has removed the container. */
   readonly hides = (id: string): boolean =>
-    this.#all.some(({ old, stopQuery }) => old === id && stopQuery !== undefined)
+    this.#all.some(({ old, stopQuery, isOver }) => old === id && stopQuery !== undefined && !isOver)
 
   /** `send` passes Compose's request on, and resolves with false if Docker has refused it. */
   async intercept({ verb, id, query }: ContainerAction, send: () => Promise<boolean>) {
     const role = verb === 'stop' || verb === 'remove' ? 'old' : 'next'
-    const replacement = this.#all.find(
-      (each) =>
-        each[role] === id || (role === 'next' && id === `${each.old.slice(0, 12)}_${each.name}`),
-    )
+    const replacement = this.#all
+      .filter(({ isOver }) => !isOver)
+      .find(
+        (each) =>
+          each[role] === id || (role === 'next' && id === `${each.old.slice(0, 12)}_${each.name}`),
+      )
     if (!replacement || (verb === 'start' && replacement.outcome)) return void (await send())
     if (role === 'old') replacement.stopQuery ??= verb === 'stop' ? query : ''
     if (verb !== 'start') return
@@ -123,6 +133,7 @@ export class Replacements {
     const pause = (ms: number) => sleep(ms, 0, { signal: compose.interruption }).catch(() => 0)
     const earlier = this.#started.filter((each) => each.service === replacement.service)
     if (parallelism > 0) await earlier.at(-parallelism)?.outcome?.then(() => pause(delayMs))
+    await this.#assertOthersReady(replacement)
     const hasPeers =
       replicasOf(service) > 1 ||
       placements.some((each) => each.service === replacement.service && !each.own)
@@ -133,6 +144,22 @@ export class Replacements {
     compose.interruption.throwIfAborted()
     if (!startsFirst) await this.#stopOld(replacement)
     return send()
+  }
+
+  /** An earlier command may have brought the same bad version to another replica. */
+  async #assertOthersReady({ service, name }: Replacement): Promise<void> {
+    const { project, host } = this.#found
+    const isSettled = ({ Id, State }: ListedContainer) =>
+      State !== 'created' && !this.#all.some(({ old, next }) => Id === old || Id === next)
+    const filters = projectFilterOf(project.name, `service=${service}`, 'oneoff=False')
+    const expected = { filters, pick: isSettled, restartingMs: 0 }
+    const unready = await awaitReadiness(this.#found, {
+      ...expected,
+      completionOf: () => 'allowed',
+    })
+    if (!unready) return
+    const text = `another replica on ${host.name} ${unready.state}, so the old ${name} stays: correct the service, and run the command again`
+    throw new CommandError('compose-unhealthy', text)
   }
 
   #follow(replacement: Replacement, starting: Promise<boolean>): void {
@@ -156,8 +183,9 @@ export class Replacements {
       await this.#undo(replacement)
       throw thrown
     })
-    // `finish` reports it.
-    replacement.outcome.catch(() => undefined)
+    const end = () => Object.assign(replacement, { isOver: true })
+    // `finish` reports a failure.
+    replacement.outcome.then(end, end)
     this.#started.push(replacement)
   }
 

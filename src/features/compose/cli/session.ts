@@ -51,8 +51,8 @@ export class Session implements AsyncDisposable {
           : []
       this.#files.set(name, files)
       extras.set(name, {
-        replicas: shareOnHost(this.found, name).replicas,
-        filesDigest: files.length > 0 ? digestOfFiles(files) : undefined,
+        ...shareOnHost(this.found, name),
+        filesDigest: files.length > 0 ? digestOfFiles(files, this.found.status.node) : undefined,
       })
     }
     await writeFile(path, formatOverride(plan, { here, links, extras }))

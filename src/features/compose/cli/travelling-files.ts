@@ -1,6 +1,6 @@
 /** Copies the files of `secrets` and `configs` to a container's host, where Compose would only mount their paths. */
 
-import { createHash, randomBytes } from 'node:crypto'
+import { createHmac, randomBytes } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { createTar } from 'nanotar'
 import { errorCodeOf } from '../../../ports/errors.ts'
@@ -62,46 +62,44 @@ async function read(path: string, target: string, written: FileReference = {}) {
   return { target, data, attrs: { uid, gid, mode: ((mode ?? stats.mode) & 0o777).toString(8) } }
 }
 
-/** A changed file makes Compose recreate the container. The digest is short, because a file may be a password. */
-export function digestOfFiles(files: readonly TravellingFile[]): string {
-  const hash = createHash('sha256')
+/** A changed file makes Compose recreate the container. Without `key`, whoever reads its labels could test guesses. */
+export function digestOfFiles(files: readonly TravellingFile[], key: string): string {
+  const hash = createHmac('sha256', key)
   for (const { data, ...rest } of files) hash.update(JSON.stringify(rest)).update(data)
-  return hash.digest('hex').slice(0, 8)
+  return hash.digest('hex').slice(0, 16)
 }
 
-/**
- * Returns a definition that mounts copies in the agent's state directory, and the function that writes them. Call that
- * once the container exists, because the agent deletes the copies that no container mounts.
- */
-export function withCopiesOf(
+/** Copies the files to the agent's state directory, and returns a definition that mounts them. */
+export async function withCopiesOf(
   files: readonly TravellingFile[],
   definition: ContainerDefinition,
   { directory, engine }: { readonly directory: string; readonly engine: DockerClient },
-): [ContainerDefinition, write: () => Promise<void>] {
-  if (files.length === 0) return [definition, async () => {}]
+): Promise<ContainerDefinition> {
+  if (files.length === 0) return definition
   const { Image, HostConfig } = definition
-  const copies = files.map((file) => ({
-    ...file,
-    name: `compose-${randomBytes(8).toString('hex')}.file`,
-  }))
-  const binds = copies.map(({ name, target }) => `${directory}/${name}:${target}:ro,z`)
-  const mounts = {
-    Binds: [...(HostConfig.Binds ?? []), ...binds],
-    Mounts:
-      HostConfig.Mounts?.filter(({ Target }) => !files.some(({ target }) => target === Target)) ??
-      [],
-  }
+  const id = randomBytes(8).toString('hex')
+  const copies = files.map((file, at) => ({ ...file, name: `compose-${id}-${at}.file` }))
   // dockerd writes them through a container that never runs. Unlike the agent, it can give them any owner.
-  const write = async () => {
-    const { Id } = (await engine.call('POST', '/containers/create', {
-      Image,
-      Entrypoint: ['none'],
-      HostConfig: { NetworkMode: 'none', Binds: [`${directory}:/.starling`] },
-    })) as { Id: string }
-    await engine
-      .openStream('PUT', `/containers/${Id}/archive?path=/.starling`, createTar(copies))
-      .then((answer) => answer.toArray())
-      .finally(() => engine.call('DELETE', `/containers/${Id}?v=1`))
-  }
-  return [{ ...definition, HostConfig: { ...HostConfig, ...mounts } }, write]
+  const writer = `starling-copy-${id}`
+  await engine.call('POST', `/containers/create?name=${writer}`, {
+    Image,
+    Entrypoint: ['none'],
+    HostConfig: { NetworkMode: 'none', Binds: [`${directory}:/.starling`] },
+  })
+  await engine
+    .openStream('PUT', `/containers/${writer}/archive?path=/.starling`, createTar(copies))
+    .then((answer) => answer.toArray())
+    .finally(() => engine.call('DELETE', `/containers/${writer}?v=1`))
+  const Mounts = [
+    ...(HostConfig.Mounts ?? []).filter(
+      ({ Target }) => !files.some(({ target }) => target === Target),
+    ),
+    ...copies.map(({ name, target }) => ({
+      Type: 'bind',
+      Source: `${directory}/${name}`,
+      Target: target,
+      ReadOnly: true,
+    })),
+  ]
+  return { ...definition, HostConfig: { ...HostConfig, Mounts } }
 }

@@ -17,3 +17,7 @@ export async function allowLogins(
       printf 'Host ${name}\\n  HostName ${address}\\n' >> .ssh/config`)
   }
 }
+
+/** Adds the user `ops` to the group docker. It accepts the same keys as root. */
+export const addOperator = `echo 'ops:*:1000:100::/home/ops:/bin/bash' >> /etc/passwd
+  sed -i '/^docker:/s/$/ops/' /etc/group; mkdir -p /home/ops; cp -r .ssh /home/ops; chown -R ops /home/ops`

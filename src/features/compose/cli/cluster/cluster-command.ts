@@ -72,7 +72,7 @@ async function runOnOne(home: CommandContext, hosts: ClusterHosts, { placements 
   const services = servicesNamedIn(invocation)
   if (invocation.command !== 'run' || services.length === 0) return runAsItIs(context)
   const found = await gatherFindings(context, loadProject(home.compose, invocation))
-  await provideImages(home, found.project, [{ found, services }])
+  if (!isDryRun(invocation)) await provideImages(home, found.project, [{ found, services }])
   const options = withoutOptions(invocation.options, 'build')
   await runWithOverride({ ...found, invocation: { ...invocation, options } })
 }

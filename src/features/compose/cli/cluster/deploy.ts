@@ -10,6 +10,7 @@ import { originLabel } from '../adapt-container.ts'
 import { hasAnyFlag, isDryRun } from '../arguments.ts'
 import { assertBindSources } from '../bind-sources.ts'
 import { assertRunnable, printWarnings } from '../checks.ts'
+import { assertVersion } from '../compose-variables.ts'
 import { findAllRisks, otherProject, requireConsent } from '../consent.ts'
 import { type CommandContext, type Findings, gatherFindings } from '../findings.ts'
 import { loadProject } from '../load-project.ts'
@@ -35,6 +36,9 @@ export async function deploy(
   const named = command === 'up' ? operands : operands.slice(0, -1)
   const loading = loadProject(compose, { ...invocation, operands: named })
   const home = await gatherFindings(context, loading)
+  // Earlier versions recreate a container whenever other dependencies are in the same run.
+  if (home.project.services.values().some(({ depends_on }) => depends_on))
+    await assertVersion(compose, [2, 29, 3])
   const hosts = await meeting
   const deployment = await planDeployment(home, hosts)
   const { assignment, leaving } = deployment

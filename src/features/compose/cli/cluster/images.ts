@@ -62,13 +62,15 @@ async function provide(home: CommandContext, { found, services }: Target): Promi
     const { build, platform } = project.services.get(name) ?? {}
     const [ours, theirs] = await Promise.all([inspect(here, image), inspect(there, image)])
     const fits = ours && (platform !== undefined || ours.Architecture === Arch)
-    if (ours && !fits && build && !theirs)
+    if (ours && !fits && build && (!theirs || hasFlag(invocation.options, 'build')))
       throw refusal(`${host.name} cannot run the image of ${name}: write platform: linux/${Arch}`)
-    // An archive cannot carry a digest. A registry's tag may mean an older version there, which Compose would keep too.
-    const isNeeded =
-      fits &&
-      !image.includes('@') &&
-      (!theirs || (!isSame(ours, theirs) && (build || (await isOnlyHere(here, image, ours)))))
+    const isOutdated = async () =>
+      ours &&
+      theirs &&
+      !isSame(ours, theirs) &&
+      (build || (mayReplace(ours, theirs) && (await isOnlyHere(here, image, ours))))
+    // An archive cannot carry a digest.
+    const isNeeded = fits && !image.includes('@') && (!theirs || (await isOutdated()))
     if (isNeeded) toSend.push(image)
     else if (!theirs) toPull.push(name)
   }
@@ -103,6 +105,10 @@ const inspect = (engine: DockerClient, image: string) =>
 /** Docker's two stores give one image different ids. */
 const isSame = (a: Image, b: Image): boolean =>
   Date.parse(a.Created) === Date.parse(b.Created) && isDeepEqual(a.RootFS, b.RootFS)
+
+/** What a host has pulled is never downgraded. */
+const mayReplace = (ours: Image, theirs: Image): boolean =>
+  !theirs.RepoDigests?.length || Date.parse(ours.Created) > Date.parse(theirs.Created)
 
 /** containerd's store gives every image a digest, so only the registry can tell. */
 const isOnlyHere = async (engine: DockerClient, name: string, { RepoDigests, Descriptor }: Image) =>

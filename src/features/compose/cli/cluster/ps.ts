@@ -69,7 +69,14 @@ async function compare(
   )
   const options = [{ name: 'dry-run', value: undefined }]
   const invocation = { ...context.invocation, command: 'create', operands, options }
-  const found = await gatherFindings({ ...context, invocation }, Promise.resolve(loaded))
+  const all = await gatherFindings({ ...context, invocation }, Promise.resolve(loaded))
+  // Compose would really run the provider of a dependency.
+  const found = {
+    ...all,
+    placements: all.placements.filter(
+      ({ service }) => !loaded.project.services.get(service)?.provider,
+    ),
+  }
   await using session = new Session(found, selectServices(found))
   await session.writeOverride()
   const words = [

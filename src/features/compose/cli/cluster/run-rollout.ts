@@ -20,8 +20,8 @@ type Sessions = ReadonlyMap<string, Session>
 
 /** A stack file has no order, so a service may fail until another one is up. */
 const restartingMs = 30_000
-/** The command has dealt with these before it runs Compose. */
-const settledOptions = ['build', 'no-deps', 'detach', 'd', 'wait', 'wait-timeout', 'remove-orphans']
+/** The command deals with these itself. Compose would take `--yes` as leave to recreate a volume. */
+const settledOptions = 'build no-deps detach d wait wait-timeout remove-orphans yes y'.split(' ')
 
 /** `named` are the services that the operator has named. */
 export async function runRollout(
@@ -47,8 +47,13 @@ export async function runRollout(
     const session = sessions.get(node)
     if (session) await up(session, services, { named, updated })
   }
+  // An orphan may hold a port or a name that its successor needs.
+  const { moved = [], orphans = [] } = Object.groupBy(leaving, ({ node, service }) =>
+    sessions.get(node)?.found.project.services.has(service) ? 'moved' : 'orphans',
+  )
+  await byHost(sessions, orphans, remove)
   // Two copies must never write at once, even to a volume on the network.
-  const writers = leaving.filter(({ hasData }) => hasData)
+  const writers = moved.filter(({ hasData }) => hasData)
   await byHost(sessions, writers, (found, services) => runByName(found, ['stop'], services))
   try {
     for (const round of rounds) await allOrFirstFailure(round.map(runStep))
@@ -60,10 +65,11 @@ export async function runRollout(
         leaving.some((each) => each.service === service && !each.hasData) &&
         sessions.get(node)?.selection.added.includes(service),
     )
-    if (thrown instanceof CommandError) await byHost(sessions, arrivals, remove)
+    const isInterrupted = sessions.values().some(({ found }) => found.compose.interruption.aborted)
+    if (!isInterrupted) await byHost(sessions, arrivals, remove)
     throw thrown
   }
-  await byHost(sessions, leaving, remove)
+  await byHost(sessions, moved, remove)
 }
 
 const byHost = (

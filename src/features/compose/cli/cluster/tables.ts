@@ -55,7 +55,7 @@ export function printPlan(
       }
     }),
   )
-  const step = `${rounds.length + 1}`
+  const step = '-'
   const removals = leaving.map((each) => ({
     step,
     host: each.nodeName,

@@ -6,6 +6,7 @@ import { traefikNetworkLabel, traefikNetworkOf } from './label-readers.ts'
 import { hostBindingOf, isPrimaryNetworkLocal, type Plan, type PlannedMember } from './networks.ts'
 import { dependenciesOf, type Project, replicasOf, type Service } from './project.ts'
 import { resolversOf, searchDomainsOf } from './resolv-conf.ts'
+import type { Share } from './stack.ts'
 
 export interface OverrideScope {
   /** The services of this host. Compose must not learn of dependencies on any other. */
@@ -16,13 +17,14 @@ export interface OverrideScope {
   readonly extras?: ReadonlyMap<string, ServiceExtras>
 }
 
-export interface ServiceExtras {
-  readonly replicas: number
+export interface ServiceExtras extends Share {
   readonly filesDigest: string | undefined
 }
 
 const ourKey = 'starling-cluster'
+/** These two make Compose recreate a container for a change that it cannot see. */
 const filesLabel = 'starling-files'
+const slotLabel = 'starling-first-slot'
 
 export function formatOverride(plan: Plan, scope: OverrideScope): string {
   const { project, members, host } = plan
@@ -63,7 +65,7 @@ export function isSameProject({ read, merged }: Record<'read' | 'merged', Projec
     ...'depends_on links networks dns dns_opt dns_search ports external_links'.split(' '),
     ...['restart', 'deploy', 'stack'],
   ]
-  const ownLabels = [networksLabelKey, traefikNetworkLabel, filesLabel]
+  const ownLabels = [networksLabelKey, traefikNetworkLabel, filesLabel, slotLabel]
   const without = (keys: readonly string[], all: object = {}) =>
     Object.fromEntries(Object.entries(all).filter(([key]) => !keys.includes(key)))
   const restOf = ({ labels, ...service }: Service = {}) => [
@@ -93,9 +95,10 @@ export const toYaml = (value: unknown): string =>
   )
 
 function labelLines(plan: Plan, name: string, { links, extras }: OverrideScope): string[] {
-  const { stack, labels } = plan.project.services.get(name) ?? {}
+  const { stack, labels, hostname, environment } = plan.project.services.get(name) ?? {}
   const member = plan.members.find((each) => each.name === name)
   const search = member ? printedSearchDomainsOf(plan, member, links) : []
+  const hasSlots = stack && JSON.stringify([hostname, environment]).includes('.Task.Slot')
   const all = Object.entries({
     ...(stack && labels),
     ...(member && {
@@ -104,6 +107,7 @@ function labelLines(plan: Plan, name: string, { links, extras }: OverrideScope):
         ...(search.length > 0 && { search }),
       }),
     }),
+    [slotLabel]: hasSlots ? `${extras?.get(name)?.firstSlot ?? 1}` : undefined,
     [filesLabel]: extras?.get(name)?.filesDigest,
   }).concat(member ? [[traefikNetworkLabel, traefikNetworkOf(plan, member)]] : [])
   const written = all.filter(([, value]) => value !== undefined)
