@@ -5,11 +5,11 @@ import { matchesGlob } from 'node:path'
 import { type Durations, secondsOf } from './durations.ts'
 import { tierOf } from './tiers.ts'
 
-export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]
+export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]
 
 /**
  * The files of the fixed set with the main case of each part of the product. A file here costs every run its whole
- * duration, thirteen times as much as in a slice, so name the shortest one that shows the part working.
+ * duration, fourteen times as much as in a slice, so name the shortest one that shows the part working.
  */
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['netlink', 'test/adapters/netlink/{conformance,host,routes}.test.ts'],
@@ -88,6 +88,9 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],
   ['test/runtimes/host-changes/removal.test.ts', 13],
   ['test/e2e/drawn-firewalls/sequences.test.ts', 13],
+  ['test/features/compose/runtimes/cluster.test.ts', 14],
+  ['test/features/compose+labels/runtimes/updates.test.ts', 14],
+  ['test/features/compose/runtimes/swarm.test.ts', 14],
   ['test/features/names+policy+services/e2e/oldest-nft.test.ts', 9],
 ])
 

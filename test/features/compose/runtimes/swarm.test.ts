@@ -138,7 +138,12 @@ test('stack files mean what they mean to Swarm', (t) =>
         )
         await h1.write(
           '/root/blog.yml',
-          JSON.stringify({ services: { web: { image: 'stand-in', deploy: { mode: 'global' } } } }),
+          JSON.stringify({
+            services: {
+              web: { image: 'stand-in', deploy: { mode: 'global' }, networks: ['outside'] },
+            },
+            networks: { outside: { name: 'host', external: true } },
+          }),
         )
         await h1.sh('docker network create -d overlay public')
         for (const name of ['shop', 'blog']) await deployInSwarm(`${name}.yml`, name)
@@ -156,6 +161,7 @@ test('stack files mean what they mean to Swarm', (t) =>
         await eventually(h1, read, /^orders$/)
         assert.equal(await h2.sh('docker ps -qf name=blog_web'), blog)
         await h1.sh(guide('Move a stack').replaceAll('shop', 'blog'))
+        await h2.sh(`docker exec blog-web-1 ip address | grep ${h2.host.address}`)
         for (const host of [h2, h1]) await host.sh(guide('Dissolve the Swarm'))
         await h2.boot()
         await eventually(h1, read, /^orders$/)

@@ -28,7 +28,7 @@ export const obedient = {
 interface Container {
   readonly Id: string
   readonly State: { readonly Health?: { readonly Status: string } }
-  readonly Config: { readonly Labels: Record<string, string>; readonly Env: string[] }
+  readonly Config: { readonly Labels: Record<string, string>; readonly Env: string[] | null }
   readonly HostConfig: Record<string, unknown>
 }
 
@@ -58,9 +58,13 @@ export interface Subject {
 
 async function observe(hosts: Hosts, stack: 'swarm' | 'ours', { services, placed }: Subject) {
   const all = await listStack(hosts, stack)
+  // Unlike in Swarm, a service keeps its address while it has no containers.
+  const hasEnded = (name: string) =>
+    services.includes(name) && !all.some(({ service }) => service === name)
   const names = services
     .flatMap((name) => [name, `${stack}_${name}`])
     .flatMap((name) => [name, `tasks.${name}`])
+    .filter((name) => !hasEnded(name))
   const count = `for name in ${names.join(' ')}; do echo $name=$(getent ahostsv4 $name | grep -c STREAM); done`
   const seen: Record<string, unknown> = {}
   for (const name of services) {
@@ -86,7 +90,7 @@ async function observe(hosts: Hosts, stack: 'swarm' | 'ours', { services, placed
         .filter(([key]) => !/^(com\.docker\.|starling)/.test(key))
         .sort(),
       variables: own
-        .map(({ Config }) => Config.Env.toSorted().join().replaceAll(`${stack}_`, ''))
+        .map(({ Config }) => (Config.Env ?? []).toSorted().join().replaceAll(`${stack}_`, ''))
         .sort(),
       limits: ['Memory', 'NanoCpus', 'MemoryReservation'].map((key) => first?.HostConfig[key]),
       addresses: lookups?.stdout.replaceAll(`${stack}_`, 'STACK_').split('\n'),

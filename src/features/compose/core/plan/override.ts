@@ -124,7 +124,9 @@ function stackLines(service: Service, extras: ServiceExtras | undefined): string
       : []),
   ]
   const nested = deploy.length > 0 ? ['deploy:', ...deploy.map((line) => `  ${line}`)] : []
-  return [merge('restart', service.restart), ...nested]
+  const { restart, network_mode } = service
+  const mode = network_mode ? [merge('network_mode', network_mode), replace('networks', {})] : []
+  return [merge('restart', restart), ...mode, ...nested]
 }
 
 /** Another tool mounts no resolv.conf. */

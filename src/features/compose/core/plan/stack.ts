@@ -12,26 +12,32 @@ const swarmKeys = [
 
 /** Returns any other project as it is. */
 export function withSwarmMeaning(project: Project): Project {
+  const needsSwarm = (service: Service) =>
+    swarmKeys.some((path) => valueAt(service.deploy, path) !== undefined) ||
+    service.ports?.some(({ mode }) => mode === 'host') ||
+    ((service.deploy?.replicas ?? 1) > 1 && hasFixedPort(service))
   const isStack =
     project.networks.values().some(({ driver }) => driver === 'overlay') ||
-    project.services
-      .values()
-      .some(
-        ({ deploy, ports = [] }) =>
-          swarmKeys.some((path) => valueAt(deploy, path) !== undefined) ||
-          ports.some(({ mode }) => mode === 'host'),
-      )
+    project.services.values().some(needsSwarm)
   if (!isStack) return project
   const jobs = jobsOf(project)
   const services = Array.from(
     project.services,
-    ([name, service]) => [name, asInSwarm(service, { isJob: jobs.includes(name) })] as const,
+    ([name, service]) =>
+      [name, asInSwarm(withNetworkMode(service, project), { isJob: jobs.includes(name) })] as const,
   )
   return { ...project, services: new Map(services) }
 }
 
 const valueAt = (root: unknown, path: string): unknown =>
   path.split('.').reduce((value, key) => Object(value)[key], root)
+
+/** Swarm has no `network_mode`, so a stack file names Docker's own networks as external ones. */
+function withNetworkMode(service: Service, project: Project): Service {
+  const { networks = {}, ...rest } = service
+  const names = Object.keys(networks).map((key) => project.networks.get(key)?.name)
+  return /^(host|bridge)$/.test(names.join()) ? { ...rest, network_mode: names.join() } : service
+}
 
 function asInSwarm(service: Service, { isJob }: { isJob: boolean }): Service {
   const { deploy = {}, labels, provider, network_mode } = service
