@@ -94,7 +94,7 @@ async function untilResolved(host: LabHost, { played }: CrowdNodes): Promise<voi
     'the resolver knows all hosts',
     async () => {
       const [{ gateway = '' } = {}] = (await host.callApi('Status')).claims
-      const { sent, answered } = await dnsperf(host, gateway, { file, seconds: 1, open: 1 })
+      const { sent, answered } = await dnsperf(host, gateway, { file, seconds: 1, open: 20 })
       return sent >= played.length && answered === sent
     },
     120_000,

@@ -52,7 +52,8 @@ export class LineIndex {
 
   #hashesIn(page: string): Set<number> {
     const hashes = new Set<number>()
-    for (const line of page.split('\n'))
+    // The empty text after the last line would give all pages one key, whose chain each deletion walks.
+    for (const line of page.trimEnd().split('\n'))
       for (const key of this.#keysOf(line)) hashes.add(fnv1a(key) | 0)
     return hashes
   }

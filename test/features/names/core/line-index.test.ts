@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LineIndex } from '../../../../src/features/names/core/line-index.ts'
+import { countExecutedBasicBlocks } from '../../../count-basic-blocks.ts'
 import { fc } from '../../../seed.ts'
 
 const words = ['db', 'db2', 'web', 'db.shop', 'a/db']
@@ -33,4 +34,15 @@ test('finds what a search of the present files finds', () => {
       }
     }),
   )
+})
+
+test("removing a host's names costs no more among many hosts", () => {
+  const workAmong = (hosts: number): number => {
+    const index = new LineIndex((line) => line.split(' '))
+    const fileOf = (host: number) =>
+      Array.from({ length: 100 }, (_, at) => `${host}-${at}\n`).join('')
+    for (let host = 0; host < hosts; host += 1) index.replace(`${host}`, fileOf(host))
+    return countExecutedBasicBlocks(() => index.replace('0', ''))
+  }
+  assert.ok(workAmong(200) < 1.5 * workAmong(2))
 })
