@@ -37,7 +37,7 @@ export const stack: Benchmark = async ({ quick, print }) => {
     await allowLogins(hosts.starling[0], hosts.starling.slice(1))
     await formSwarm(hosts.swarm)
     const times = { starling: [] as number[][], swarm: [] as number[][] }
-    for (let round = 0; round < (quick ? 1 : 5); round += 1)
+    for (let round = 0; round < (quick ? 1 : 3); round += 1)
       for (const kind of ['starling', 'swarm'] as const) {
         times[kind].push(await timeSteps(hosts[kind], commands[kind]))
         print(`${kind}: ${times[kind].at(-1)?.map(Math.round).join(', ')} ms`)
@@ -78,7 +78,7 @@ async function timeSteps(
       (name, at) =>
         `until [ "$(timeout 1 wget -qO- ${name}/version)" = ${versionOf(at)} ]; do sleep .1; done`,
     )
-    const askAll = `docker exec $(docker ps -qf name=s0) sh -c '${asks.join('; ')}' 2> /dev/null`
+    const askAll = `docker exec $(docker ps -qf name=shop.s0) sh -c '${asks.join('; ')}' 2> /dev/null`
     const startedAt = performance.now()
     const answered = until('all answer', () => first.succeeds(askAll), 120_000, {
       pauseMs: 200,

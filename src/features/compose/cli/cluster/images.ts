@@ -59,7 +59,7 @@ async function provide(home: CommandContext, { found, services }: Target): Promi
   const toSend: string[] = []
   const toPull: string[] = []
   for (const [image, [name = '']] of byImage) {
-    const { build, platform } = project.services.get(name) ?? {}
+    const { build, platform, pull_policy } = project.services.get(name) ?? {}
     const [ours, theirs] = await Promise.all([inspect(here, image), inspect(there, image)])
     const fits = ours && (platform !== undefined || ours.Architecture === Arch)
     if (ours && !fits && build && (!theirs || hasFlag(invocation.options, 'build')))
@@ -72,6 +72,8 @@ async function provide(home: CommandContext, { found, services }: Target): Promi
     // An archive cannot carry a digest.
     const isNeeded = fits && !image.includes('@') && (!theirs || (await isOutdated()))
     if (isNeeded) toSend.push(image)
+    else if (!theirs && pull_policy === 'never')
+      throw refusal(`${host.name} lacks ${image}: load it`)
     else if (!theirs) toPull.push(name)
   }
   if (toPull.length > 0)

@@ -11,6 +11,7 @@ import { Duplex } from 'node:stream'
 import { CommandError } from '../../../../cli/session.ts'
 import { createDockerClient } from '../../../docker/docker-client.ts'
 import type { Host } from '../host.ts'
+import { printNotice } from '../notice.ts'
 import { type Greeting, greetingMark, sessionOptions, splice, windowBytes } from './relay.ts'
 
 /** All that a remote shell ever reads. The second command serves a host that has only the image. */
@@ -106,6 +107,10 @@ async function startRelay(
   })
   interruption.addEventListener('abort', () => reject(interruption.reason))
   const greeting: Greeting = JSON.parse(await promise)
+  ssh.on(
+    'exit',
+    () => cleanup.disposed || printNotice(`the connection to ${destination} has broken`),
+  )
   ssh.stdout.off('data', findGreeting).pause()
   return { greeting, pipes: Duplex.from({ readable: ssh.stdout, writable: ssh.stdin }) }
 }
