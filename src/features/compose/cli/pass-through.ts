@@ -50,10 +50,7 @@ export async function passThrough(context: CommandContext, args: readonly string
     })
   if (!commandsOnMany.includes(command)) return run()
   if (command === 'down' || command === 'rm') {
-    const located = await locate(context)
-    const addressed = located ? await listAddressedServices(context.host, located.name) : []
-    await remove(context, run, located)
-    return isDryRun(invocation) ? undefined : releaseAddresses(context.agent, addressed, 0)
+    return releaseAddresses(context.agent, await remove(context, run, () => locate(context)), 0)
   }
   if (command === 'ps') {
     const locating = placementsMet(context)
@@ -80,12 +77,15 @@ export async function forget(context: CommandContext): Promise<void> {
     await agent.assign({ project: name, remove: operands.length > 0 ? operands : ['*'] })
 }
 
-/** While the data is still on this host, no other host may take its services for new. */
+/**
+ * While the data is still on this host, no other host may take its services for new. Returns the services whose
+ * addresses may now be released.
+ */
 export async function remove(
   context: CommandContext,
   run: () => Promise<void>,
-  located: Located | undefined,
-): Promise<void> {
+  find: () => Promise<Located | undefined>,
+): Promise<string[]> {
   const { invocation, agent, compose, host } = context
   const { command, options, operands } = invocation
   const isDown = command === 'down' && !isDryRun(invocation)
@@ -93,18 +93,21 @@ export async function remove(
   const missing =
     (removesVolumes || (isDown && operands.length > 0)) && (await host.findMissingPermission())
   if (missing) throw new CommandError('unreachable', missing)
+  const located = await find()
+  const addressed = located ? await listAddressedServices(host, located.name) : []
   describeWhereabouts(placementsOfNamed(context, located)).forEach(printNotice)
   const isEmptied =
     removesVolumes && located && (await isEmptiedByDown(context, located).catch(ignoreRefusal))
   compose.interruption.throwIfAborted()
   await run()
-  if (!located || isDryRun(invocation)) return
+  if (!located || isDryRun(invocation)) return []
   const { name, project } = located
   const emptied = isEmptied ? [...(project?.services.keys() ?? [])] : []
   const services = isDown && operands.length > 0 ? operands : emptied
   const orphans = isDown ? await findRemovedOrphans(context, located) : []
   const change = agent.assign({ project: name, remove: [...services, ...orphans], sweep: true })
   await (services.length > 0 ? change : change.catch(ignoreRefusal))
+  return addressed
 }
 
 async function findRemovedOrphans(

@@ -16,7 +16,7 @@ import { loadProject } from '../load-project.ts'
 import { formatCommand } from '../notice.ts'
 import { commandsOnOne, identify, type Located, remove } from '../pass-through.ts'
 import { runWithOverride, startAgain } from '../run-with-override.ts'
-import { listAddressedServices, releaseAddresses } from '../stack-addresses.ts'
+import { releaseAddresses } from '../stack-addresses.ts'
 import { ClusterHosts, Failures } from './cluster-hosts.ts'
 import { deploy } from './deploy.ts'
 import { provideImages } from './images.ts'
@@ -78,7 +78,7 @@ async function runOnOne(home: CommandContext, hosts: ClusterHosts, { placements 
 }
 
 async function runOnEach(home: CommandContext, hosts: ClusterHosts, located: Located) {
-  const { name, project, placements } = located
+  const { project, placements } = located
   const { invocation } = home
   const { command, options, operands } = invocation
   const ids = [...new Set(placements.map(({ node }) => node))]
@@ -110,17 +110,16 @@ async function runOnEach(home: CommandContext, hosts: ClusterHosts, located: Loc
   }
   const addressed: string[] = []
   const takeDown = async (context: CommandContext, id: string) => {
-    addressed.push(...(await listAddressedServices(context.host, name)))
     const own = copiesOn(id).map((each) => ({ ...each, own: true }))
-    await remove(context, () => runAsItIs(context), { ...located, placements: own })
+    const find = async () => ({ ...located, placements: own })
+    addressed.push(...(await remove(context, () => runAsItIs(context), find)))
   }
   const start = (context: CommandContext) => startAgain(context, wordsOf(context.invocation))
   const run = command === 'down' ? takeDown : command.endsWith('start') ? start : runAsItIs
   // Replicas restart one host at a time.
   if (command === 'restart') for (const id of ids) await on(id, run)
   else await Promise.all(ids.map((id) => on(id, run)))
-  if (!isDryRun(invocation))
-    await releaseAddresses(home.agent, addressed, operands.length > 0 ? 0 : gossipMs)
+  await releaseAddresses(home.agent, addressed, operands.length > 0 ? 0 : gossipMs)
   failures.throwAny()
 }
 
