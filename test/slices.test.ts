@@ -107,7 +107,7 @@ describe('the slices', () => {
       '00000010',
       '00000020',
       '00000030',
-      'e0000040',
+      'f0000040',
       '00000050',
       '00000060',
       '00000070',
@@ -117,6 +117,7 @@ describe('the slices', () => {
       '000000b0',
       '000000c0',
       '000000d0',
+      '000000e0',
     ]
     assert.deepEqual(hashes.map(sliceOfHash), sliceNumbers)
   })
@@ -129,8 +130,8 @@ describe('a run', () => {
       [
         'in this run: the fixed set, N files',
         'left to npm test -- --slice 1: N files',
-        'in this run: slice 2 of 14, N files',
-        ...[3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14].map(
+        'in this run: slice 2 of 15, N files',
+        ...[3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].map(
           (number) => `left to npm test -- --slice ${number}: N files`,
         ),
       ],
@@ -144,12 +145,12 @@ describe('a run', () => {
 
   for (const [args, message] of [
     [
-      '--slice 15',
-      "there is no slice '15': choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 or all",
+      '--slice 16',
+      "there is no slice '16': choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15 or all",
     ],
     [
       '--slice',
-      '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 or all',
+      '--slice needs a value: choose 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15 or all',
     ],
     ['--slice 1 2', '--fixed and --slice choose their own files: leave out paths and tiers'],
     ['--fixed --long', '--fixed and --slice choose their own files: leave out paths and tiers'],

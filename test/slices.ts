@@ -5,11 +5,11 @@ import { matchesGlob } from 'node:path'
 import { type Durations, secondsOf } from './durations.ts'
 import { tierOf } from './tiers.ts'
 
-export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]
+export const sliceNumbers: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]
 
 /**
  * The files of the fixed set with the main case of each part of the product. A file here costs every run its whole
- * duration, fourteen times as much as in a slice, so name the shortest one that shows the part working.
+ * duration, fifteen times as much as in a slice, so name the shortest one that shows the part working.
  */
 export const mainCaseGlobs: ReadonlyMap<string, string> = new Map([
   ['netlink', 'test/adapters/netlink/{conformance,host,routes}.test.ts'],
@@ -54,7 +54,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/image/runtimes/host.test.ts', 1],
   ['test/runtimes/host-changes/package.test.ts', 1],
   ['test/features/compose+labels/runtimes/traefik.test.ts', 2],
-  ['test/features/fast-path+policy+services/e2e/security.test.ts', 2],
+  ['test/features/fast-path+policy+services/e2e/security.test.ts', 8],
   ['test/e2e/attacks-by-record.test.ts', 3],
   ['test/features/compose/runtimes/drawn.test.ts', 3],
   ['test/features/services/e2e/lan.test.ts', 3],
@@ -73,24 +73,28 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/native/sanitizers.test.ts', 7],
   ['test/runtimes/closed-cluster.test.ts', 7],
   ['test/runtimes/host-changes/firewalld.test.ts', 8],
-  ['test/runtimes/set-and-key-rotation.test.ts', 8],
+  ['test/runtimes/set-and-key-rotation.test.ts', 2],
   ['test/e2e/key-advice.test.ts', 13],
   ['test/runtimes/host-changes/sequences.test.ts', 9],
-  ['test/features/docker/e2e/docker.test.ts', 10],
+  ['test/features/docker/e2e/docker.test.ts', 11],
   ['test/runtimes/firewalls.test.ts', 10],
   ['test/features/compose/runtimes/second-day.test.ts', 11],
-  ['test/features/fast-path+policy+services/e2e/pods.test.ts', 11],
+  ['test/features/fast-path+policy+services/e2e/pods.test.ts', 3],
   ['test/features/image/runtimes/other-tools.test.ts', 11],
-  ['test/features/compose/runtimes/names.test.ts', 7],
+  ['test/features/compose/runtimes/names.test.ts', 6],
   ['test/e2e/underlays.test.ts', 12],
   ['test/features/services/e2e/removal.test.ts', 12],
   ['test/features/compose/runtimes/sequences.test.ts', 12],
   ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],
   ['test/runtimes/host-changes/removal.test.ts', 13],
   ['test/e2e/drawn-firewalls/sequences.test.ts', 13],
-  ['test/features/compose/runtimes/cluster.test.ts', 14],
-  ['test/features/compose+labels/runtimes/updates.test.ts', 14],
+  ['test/features/podman/runtimes/podman.test.ts', 11],
+  ['test/features/policy/e2e/judged-once.test.ts', 10],
+  ['test/features/cni/e2e/cni.test.ts', 4],
+  ['test/features/compose/runtimes/cluster.test.ts', 15],
+  ['test/features/compose+labels/runtimes/updates.test.ts', 10],
   ['test/features/compose/runtimes/swarm.test.ts', 14],
+  ['test/features/compose+image/runtimes/cluster.test.ts', 14],
   ['test/features/names+policy+services/e2e/oldest-nft.test.ts', 9],
 ])
 

@@ -48,6 +48,8 @@ jobs:
             command: npm run setup && npm test -- --slice 13
           - part: slice 14
             command: npm run setup && npm test -- --slice 14
+          - part: slice 15
+            command: npm run setup && npm test -- --slice 15
     runs-on: ubuntu-24.04
     timeout-minutes: 35
     # The tests need root on Debian 12, and make namespaces.

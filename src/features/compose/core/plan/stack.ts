@@ -17,8 +17,8 @@ export function withSwarmMeaning(project: Project): Project {
     service.ports?.some(({ mode }) => mode === 'host') ||
     ((service.deploy?.replicas ?? 1) > 1 && hasFixedPort(service))
   const isStack =
-    project.networks.values().some(({ driver }) => driver === 'overlay') ||
-    project.services.values().some(needsSwarm)
+    [...project.networks.values()].some(({ driver }) => driver === 'overlay') ||
+    [...project.services.values()].some(needsSwarm)
   if (!isStack) return project
   const jobs = jobsOf(project)
   const services = Array.from(
