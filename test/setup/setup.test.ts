@@ -32,6 +32,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['musl-tools', ['musl-gcc']],
   ['nginx', ['nginx']],
   ['dnsperf', ['dnsperf']],
+  ['openssh-client', ['ssh', 'ssh-keygen']],
   ['caddy', ['caddy']],
   ['haproxy', ['haproxy']],
   ['wireguard-go', ['wireguard-go']],
