@@ -104,7 +104,7 @@ export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
         `${service} of ${project} is not a service of this host: if the file has changed, run the command again`,
       )
     const writtenName = url.searchParams.get('name') ?? ''
-    // A replacement has the old container's id before its name, until that one is gone.
+    // Compose prefixes a replacement's name with the old container's id, and renames it later.
     const name = writtenName.replace(successorName, '$2')
     const old = await replacements?.findPredecessor(service, writtenName)
     const send = async (completed: ContainerDefinition) => {

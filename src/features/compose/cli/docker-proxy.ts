@@ -64,7 +64,7 @@ async function relay(
     const { 'content-length': _, ...withoutLength } = incoming.headers
     const headers = body === undefined ? incoming.headers : withoutLength
     const outgoing = request({ socketPath: dockerSocket, method, path, headers })
-    // What a hook sends goes on without its client, so that no container is left half done.
+    // A hook's request is completed even if Compose disconnects, so that no container is left unfinished.
     if (body !== undefined) outgoing.end(body)
     else {
       response.on('close', () => response.writableFinished || outgoing.destroy())

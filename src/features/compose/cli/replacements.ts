@@ -16,6 +16,7 @@ import { labelReadersFor } from '../core/list.ts'
 import { replicasOf, type Service } from '../core/plan/project.ts'
 import { updatePolicyOf } from '../core/plan/stack.ts'
 import {
+  composeLabelOf,
   type ListedContainer,
   listContainers,
   projectFilterOf,
@@ -102,13 +103,17 @@ export class Replacements {
       const service = serviceOf(container)
       if (!id || !services.includes(service) || !this.#serviceOf(service).stack?.isBalanced)
         continue
-      const old = containers.find(({ Id }) => Id.startsWith(id))?.Id
+      // A name alone proves nothing, because the file may have chosen it.
+      if (composeLabelOf(container, 'replace') === undefined) continue
+      const old = containers.find(
+        (each) => each.Id.startsWith(id) && serviceOf(each) === service,
+      )?.Id
       const replacement = { service, old: old ?? id, next: container.Id, name }
-      if (!old) await this.#complete(replacement)
+      if (!old) await this.#rename(replacement)
       else this.add(replacement)
       if (old && container.State === 'running') this.#follow(replacement, Promise.resolve(true))
     }
-    // This command may bring the cure for a successor that fails.
+    // The command goes on after a failure, because its file may correct the service.
     await this.finish().catch((thrown) => {
       if (!(thrown instanceof CommandError)) throw thrown
       printNotice(thrown.message)
@@ -200,9 +205,12 @@ export class Replacements {
   }
 
   async #complete(replacement: Replacement): Promise<void> {
-    const { old, next, name } = replacement
     await this.#stopOld(replacement)
-    await ignoreNotFound(this.#engine.call('DELETE', `/containers/${old}?force=1`))
+    await ignoreNotFound(this.#engine.call('DELETE', `/containers/${replacement.old}?force=1`))
+    await this.#rename(replacement)
+  }
+
+  async #rename({ next, name }: Replacement): Promise<void> {
     await this.#engine.call('POST', `/containers/${next}/rename?${new URLSearchParams({ name })}`)
   }
 
@@ -224,7 +232,7 @@ export class Replacements {
     return agent.assign({ project: project.name, drain: { containers: [old], durationMs } })
   }
 
-  /** The successor's log goes with it. */
+  /** Prints the end of the successor's log, which is lost when the container is removed. */
   #printLogs({ next, name }: Replacement): Promise<void> {
     const words = [`--host=unix://${this.#found.host.dockerSocket}`, 'logs', '--tail=10', next]
     return new Promise((resolve) =>

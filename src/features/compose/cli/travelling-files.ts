@@ -17,7 +17,7 @@ export interface TravellingFile {
 }
 
 const defaultDirectories = { secrets: '/run/secrets/', configs: '/' }
-/** What fits into the header of an archive. */
+/** The largest user or group id that a tar header can hold. */
 const idMax = 0o77777777
 
 /** On this host, only a stack file's own owner or mode needs a copy. */

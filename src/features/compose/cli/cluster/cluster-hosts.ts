@@ -7,6 +7,7 @@ import { toPrintable } from '../../../../core/text/printable.ts'
 import { CodedError, errorMessageOf } from '../../../../ports/errors.ts'
 import { SerialQueue } from '../../../../ports/serial-queue.ts'
 import type { PeerInfo } from '../../../../wire/proto/starling.ts'
+import { isNamed } from '../../core/plan/constraints.ts'
 import { ComposeExit } from '../docker-compose.ts'
 import type { CommandContext } from '../findings.ts'
 import type { Host } from '../host.ts'
@@ -74,12 +75,12 @@ export class ClusterHosts {
     const lane = this.#lanes[this.#contexts.size % loginsMax] ?? this.#terminal
     const host = await lane.run(() => this.#logIn(node))
     const there = agent.on(host)
-    // A host whose agent is down can still show and stop its containers.
+    // A host whose agent is down can still show and stop its containers. Only its name then identifies it.
     const status = await there.status().catch(() => undefined)
-    if (status && status.node !== id)
+    if (status ? status.node !== id : !isNamed(node.names, host.name))
       throw new CommandError(
         'host-unreachable',
-        `ssh ${node.name} leads to another host, ${status.name}: give ${node.name} the HostName ${node.address} in ~/.ssh/config`,
+        `ssh ${node.name} leads to another host, ${status?.name ?? host.name}: give ${node.name} the HostName ${node.address} in ~/.ssh/config`,
       )
     return {
       ...this.#home,
@@ -160,9 +161,9 @@ export async function allOrFirstFailure<T>(all: readonly Promise<T>[]): Promise<
 export const naming =
   (name: string) =>
   (thrown: unknown): never => {
-    const isNamed = errorMessageOf(thrown)
+    const hasName = errorMessageOf(thrown)
       .split(/[^\w.-]/)
       .includes(name)
-    if (thrown instanceof CodedError && !isNamed) thrown.message = `on ${name}, ${thrown.message}`
+    if (thrown instanceof CodedError && !hasName) thrown.message = `on ${name}, ${thrown.message}`
     throw thrown
   }

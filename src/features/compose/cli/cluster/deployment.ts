@@ -1,4 +1,4 @@
-/** Settles which hosts a command changes, and checks them all before it changes any. */
+/** Works out which services a command puts on which hosts, and which it takes off. */
 
 import { CommandError } from '../../../../cli/session.ts'
 import { formatShortList } from '../../../../core/text/format-list.ts'

@@ -108,7 +108,7 @@ const inspect = (engine: DockerClient, image: string) =>
 const isSame = (a: Image, b: Image): boolean =>
   Date.parse(a.Created) === Date.parse(b.Created) && isDeepEqual(a.RootFS, b.RootFS)
 
-/** What a host has pulled is never downgraded. */
+/** An image that a host has pulled may be replaced only by a newer one. */
 const mayReplace = (ours: Image, theirs: Image): boolean =>
   !theirs.RepoDigests?.length || Date.parse(ours.Created) > Date.parse(theirs.Created)
 

@@ -18,7 +18,7 @@ import { allOrFirstFailure } from './cluster-hosts.ts'
 /** By node id. */
 type Sessions = ReadonlyMap<string, Session>
 
-/** A stack file has no order, so a service may fail until another one is up. */
+/** Swarm ignores `depends_on`, so a stack's service may keep restarting until its database is up. */
 const restartingMs = 30_000
 /** The command deals with these itself. Compose would take `--yes` as leave to recreate a volume. */
 const settledOptions = 'build no-deps detach d wait wait-timeout remove-orphans yes y'.split(' ')

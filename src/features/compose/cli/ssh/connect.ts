@@ -27,7 +27,7 @@ const fixedOptions = [
 const sshFailed = 255
 
 export interface SshTarget {
-  /** What the operator would write after `ssh`. */
+  /** A host name or an `ssh://` URL. */
   readonly destination: string
   readonly options?: readonly string[]
 }

@@ -13,7 +13,7 @@ export interface OverrideScope {
   readonly here: readonly string[]
   /** The links of all members, if another tool creates the containers. Otherwise the proxy adds them. */
   readonly links: readonly string[]
-  /** What differs from host to host, by service. */
+  /** Each service's values for this host: its share of the replicas, and the digest of its files. */
   readonly extras?: ReadonlyMap<string, ServiceExtras>
 }
 
