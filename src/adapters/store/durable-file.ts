@@ -4,7 +4,7 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { appendFile, readdir, readFile, rm, stat, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -18,10 +18,7 @@ export class DurableFile {
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
   readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
-  /**
-   * `reservedSpace` is space set aside in case the disk fills up. If a write fails, the space is freed and the write is
-   * retried once.
-   */
+  /** `reservedSpace` is space set aside in case the disk fills up. A failed write is retried while some is left. */
   constructor(location: FileLocation, reservedSpace?: ReservedDiskSpace) {
     this.#location = location
     this.#reservedSpace = reservedSpace
@@ -40,9 +37,8 @@ export class DurableFile {
     try {
       await replaceFile(this.#location, contents)
     } catch (error) {
-      if (!this.#reservedSpace) throw error
-      await this.#reservedSpace.release()
-      await replaceFile(this.#location, contents)
+      if (!(await this.#reservedSpace?.release(contents.length))) throw error
+      return this.#write(contents)
     }
     await this.#reservedSpace?.reserve()
   }
@@ -133,34 +129,37 @@ function isWriterStillRunning(pid: number): boolean {
  */
 const reservedSpaceBytes = 262_144
 
-/** A placeholder file that is deleted when the disk is full, to make room for essential writes. */
+const blockBytes = 4_096
+
+/**
+ * A placeholder file that shrinks when the disk is full, to make room for essential writes. It gives up only what one
+ * write needs, because the program that filled the disk takes whatever is free.
+ */
 export class ReservedDiskSpace {
   readonly #path: string
-  #isReserved = false
 
   constructor(directory: string) {
     this.#path = join(directory, 'reserve')
   }
 
-  /**
-   * Reserves disk space by writing a filler file. If the disk is full, nothing is reserved and the caller can retry
-   * later.
-   */
+  /** Grows the placeholder to its full size, or as far as the disk allows. */
   async reserve(): Promise<void> {
-    if (this.#isReserved) return
-    const before = await stat(this.#path).catch(() => undefined)
-    try {
-      // Write random bytes, because some file systems store zeros without allocating space.
-      if (before?.size !== reservedSpaceBytes)
-        await writeFile(this.#path, randomBytes(reservedSpaceBytes), { mode: 0o600 })
-      this.#isReserved = true
-    } catch {
-      await this.release()
-    }
+    const missing = reservedSpaceBytes - (await this.#size())
+    if (missing <= 0) return
+    // Write random bytes, because some file systems store zeros without allocating space.
+    await appendFile(this.#path, randomBytes(missing), { mode: 0o600 }).catch(() => undefined)
   }
 
-  async release(): Promise<void> {
-    this.#isReserved = false
-    await removeIgnoringErrors(this.#path)
+  /** Frees room for a file of `bytes`. Returns false if nothing could be freed. */
+  async release(bytes: number): Promise<boolean> {
+    const left = (await this.#size()) - bytes - blockBytes
+    return (left > 0 ? truncate(this.#path, left) : rm(this.#path)).then(
+      () => true,
+      () => false,
+    )
+  }
+
+  async #size(): Promise<number> {
+    return (await stat(this.#path).catch(() => undefined))?.size ?? 0
   }
 }

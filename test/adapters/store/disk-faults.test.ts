@@ -3,14 +3,16 @@
 import assert from 'node:assert/strict'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readdir } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { describe, it } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
+import { DurableFile, ReservedDiskSpace } from '../../../src/adapters/store/durable-file.ts'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { localNodeKeyPair } from '../../conformance/store.ts'
+import { LoopDeviceDisk } from '../../e2e/disk.ts'
 import {
   collectProcessOutput,
   spawnStoreWriter,
@@ -78,6 +80,22 @@ describe('store on a disk that fails', () => {
         assert.match(output, new RegExp(`^${step}: ok$`, 'm'))
       }
       assert.match(output, /^loaded 2$/m)
+    }))
+
+  it('keeps writing a growing file while another program takes all space that becomes free', () =>
+    withTempDirectory(async (directory) => {
+      const disk = await LoopDeviceDisk.mount(directory)
+      try {
+        const file = new DurableFile({ directory, name: 'own' }, new ReservedDiskSpace(directory))
+        for (let round = 1; round <= 10; round += 1) {
+          const contents = Buffer.alloc(round * 3_000, round)
+          await file.replace(() => contents)
+          assert.deepEqual(await readFile(join(directory, 'own')), contents)
+          await disk.fill()
+        }
+      } finally {
+        await disk.unmount()
+      }
     }))
 
   it('says what to do if it has no permission', () =>
