@@ -9,16 +9,16 @@ import { hasData, summarizeFile } from '../core/plan/file-summary.ts'
 import { findReroutedServices, findSplitVolumes } from '../core/plan/limits.ts'
 import { assignedServices, isAssigned } from '../core/plan/placement.ts'
 import { isGlobal } from '../core/plan/stack.ts'
-import { findStackLimits } from '../core/plan/stack-limits.ts'
 import { formatHosts } from '../core/plan/whereabouts.ts'
 import { composeLabelOf } from '../list-containers.ts'
+import { findNewStackLimits } from './adapt-container.ts'
 import { hasFlag } from './arguments.ts'
 import { refusal } from './checks.ts'
 import { digestOfFile } from './file-digest.ts'
 import type { CommandContext, Findings } from './findings.ts'
 import { findHiddenNames } from './hidden-names.ts'
 import { formatCommand, printNotice } from './notice.ts'
-import { createsServices, type Selection, shareOnHost } from './selection.ts'
+import { createsServices, type Selection } from './selection.ts'
 
 export interface Risk {
   readonly cause: string
@@ -68,6 +68,9 @@ export function findRisks(found: Findings, selection: Selection): Risk[] {
     ...secondCopies(found, arriving),
     ...splitVolumes(found, arriving),
     ...brokenConstraints(found, selection.added),
+    ...(createsServices(command) ? selection.present : []).flatMap((name) =>
+      findNewStackLimits(found, name),
+    ),
     ...findReroutedServices(found.plan, isPrinted ? selection.selected : arriving, { isPrinted }),
   ]
 }
@@ -141,11 +144,10 @@ function splitVolumes(found: Findings, arriving: readonly string[]): Risk[] {
   }))
 }
 
-function brokenConstraints(found: Findings, added: readonly string[]): Risk[] {
-  return added.flatMap((name) => {
-    const service = found.project.services.get(name) ?? {}
-    if (!admitsHost(service, found.hostNames))
-      return { cause: `the constraints of ${name} exclude this host`, fix: 'run it on another' }
-    return findStackLimits(name, service, shareOnHost(found, name).replicas)
-  })
-}
+const brokenConstraints = ({ project, hostNames }: Findings, added: readonly string[]): Risk[] =>
+  added
+    .filter((name) => !admitsHost(project.services.get(name) ?? {}, hostNames))
+    .map((name) => ({
+      cause: `the constraints of ${name} exclude this host`,
+      fix: 'run it on another',
+    }))

@@ -216,6 +216,9 @@ export class Replacements {
 
   async #undo(replacement: Replacement): Promise<void> {
     const { old, next } = replacement
+    // Somebody may have removed the old container meanwhile, and the successor then has the only anonymous volumes.
+    if ((await listContainers(this.#engine, { id: [old] })).length === 0)
+      return void (await ignoreNotFound(this.#rename(replacement)))
     // The drain also expires, so an agent that is down must not keep the old container from starting.
     await this.#drain(replacement, 0).catch(() => undefined)
     await ignoreNotFound(this.#engine.call('POST', `/containers/${next}/stop`))

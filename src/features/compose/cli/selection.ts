@@ -7,6 +7,7 @@ import { type Share, shareOf } from '../core/plan/stack.ts'
 import { composeLabelOf } from '../list-containers.ts'
 import {
   hasFlag,
+  type Invocation,
   type Option,
   serviceIn,
   servicesNamedIn,
@@ -35,14 +36,9 @@ export const createsServices = (command: string): boolean =>
 /** `lost` are the services that another host has taken meanwhile. */
 export function selectServices(found: Findings, lost: readonly string[] = []): Selection {
   const { invocation, project, placements, hostNames } = found
-  const { command, operands, options } = invocation
+  const { command, options } = invocation
   const named = servicesNamedIn(invocation)
-  const scales = new Map(
-    (command === 'scale' ? operands : valuesOf(options, 'scale')).map((each) => [
-      serviceIn(each),
-      Number(each.replace(/^[^=]*=/, '')),
-    ]),
-  )
+  const scales = scalesIn(invocation)
   const serviceOf = (name: string) => project.services.get(name) ?? {}
   const hasContainers = (name: string) => (scales.get(name) ?? replicasOf(serviceOf(name))) !== 0
   const assigned = assignedServices(placements).filter((name) => project.services.has(name))
@@ -84,12 +80,23 @@ export function selectServices(found: Findings, lost: readonly string[] = []): S
   }
 }
 
-export const shareOnHost = ({ project, placements, status }: Findings, name: string): Share =>
-  shareOf(
+const scalesIn = ({ command, operands, options }: Invocation): Map<string, number> =>
+  new Map(
+    (command === 'scale' ? operands : valuesOf(options, 'scale')).map((each) => [
+      serviceIn(each),
+      Number(each.replace(/^[^=]*=/, '')),
+    ]),
+  )
+
+export function shareOnHost(found: Findings, name: string): Share {
+  const { invocation, project, placements, status } = found
+  const share = shareOf(
     project.services.get(name) ?? {},
     placements.flatMap((each) => (each.service === name && isAssigned(each) ? each.node : [])),
     status.node,
   )
+  return { ...share, replicas: scalesIn(invocation).get(name) ?? share.replicas }
+}
 
 export const newInFile = ({ project, survey: { knownServices } }: Findings): string[] =>
   [...project.services.keys()].filter(

@@ -194,6 +194,28 @@ test('a stack is updated without an error', (t) =>
       await other.run(h2, 'down -v')
     })
 
+    await t.test(
+      'an update waits for its delay, and watches a container for its monitor',
+      async () => {
+        await using other = new ProjectFolder('paced', [h2])
+        const write = (version: string, update_config: object, keys = {}) => {
+          const deploy = { replicas: 2, update_config: { order: 'start-first', ...update_config } }
+          return other.write({ services: { web: { environment: { version }, deploy, ...keys } } })
+        }
+        await write('v1', {})
+        await other.run(h2, 'up -d')
+        await write('v2', { delay: '6s' })
+        await other.run(h2, 'up -d')
+        const inspect = (format: string) => h2.sh(`docker inspect -f '${format}' paced-web-{1,2}`)
+        const starts = (await inspect('{{.State.StartedAt}}')).split('\n').map(Date.parse)
+        assert.ok(Math.max(...starts) - Math.min(...starts) >= 6_000)
+        const before = await inspect('{{.Id}}')
+        await write('v3', { monitor: '1m' }, { command: 'sleep 5', restart: 'no' })
+        assert.match((await other.try(h2, 'up -d')).stderr, /exited .* the old one stays/)
+        assert.equal(await inspect('{{.Id}}'), before)
+      },
+    )
+
     await t.test('down leaves no service that status would miss', async () => {
       await write(webOf('v6', { ...spread, update_config: { parallelism: 0 } }))
       await shop.run(h1, '--cluster up -d')

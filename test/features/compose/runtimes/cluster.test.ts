@@ -221,6 +221,65 @@ test('one host runs a project on three', (t) =>
       assert.deepEqual(await whereabouts(shop, '-a'), ['renamed', '', ''])
     })
 
+    await t.test('a stack starts no empty database while another host has the volume', async () => {
+      const file = (keys: object) => ({
+        services: { db: { volumes: ['data:/data'], ...keys } },
+        volumes: { data: {} },
+        networks: { default: { driver: 'overlay' } },
+      })
+      await using shop = await write('left', file(on(h3)))
+      await h2.sh('docker volume create left_data')
+      await assertRefused(
+        shop,
+        'up -d',
+        new RegExp(`${name2} may have the data of db: name the host`),
+      )
+      await h3.sh('docker volume create left_data')
+      await shop.write(file({}), { hosts: [h1] })
+      await assertRefused(shop, 'up -d', /may have the data of db: choose with .* move db HOST/)
+      await shop.run(h1, `--cluster move db ${name2}`)
+      assert.deepEqual(await whereabouts(shop), ['', 'db', ''])
+    })
+
+    await t.test('a key that is added later is refused, and consent is needed once', async () => {
+      const file = (deploy: object) => ({
+        services: { web: { ports: ['8001:80'], deploy: { ...on(h2).deploy, ...deploy } } },
+      })
+      await using shop = await write('later', file({}))
+      await shop.run(h1, '--cluster up -d')
+      await shop.write(file({ update_config: { order: 'start-first' } }), { hosts: [h1] })
+      await assertRefused(shop, 'up -d', /web has order: start-first, but would stop first/)
+      await shop.run(h1, '--cluster up -d --yes')
+      await shop.run(h1, '--cluster up -d')
+      await assertRefused(shop, 'up -d --scale web=2', /web has replicas with published ports/)
+      await shop.run(h1, '--cluster up -d --scale web=2 --yes')
+      await h2.sh('docker rm -f later-web-1')
+      await shop.run(h1, '--cluster up -d --scale web=2')
+      await eventually(h1, `curl -sf ${h2.host.address}:8001/cgi-bin/who`)
+    })
+
+    await t.test('jobs, pauses and signals work on another host', async () => {
+      const job = { deploy: { ...on(h3).deploy, mode: 'replicated-job' }, command: 'echo done' }
+      await using shop = await write('signals', { services: { web: on(h2), job } })
+      for (let run = 0; run < 2; run += 1) await shop.run(h1, '--cluster up -d')
+      assert.equal(await h3.sh('docker logs signals-job-1'), 'done\ndone')
+      const state = `docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' signals-web-1`
+      await shop.run(h1, '--cluster pause web')
+      assert.equal(await h2.sh(state), 'paused 0')
+      await shop.run(h1, '--cluster unpause web')
+      for (const command of ['exec', 'run --rm']) {
+        const waits = `sh -c "trap \\"exit 9\\" INT; touch /tmp/waits; while :; do sleep 0.1; done"`
+        await h1.sh(`cd signals; rm -f go code
+          ({ until test -e go; do sleep 0.1; done; printf '\\3'; until test -e code; do sleep 0.1; done; } |
+            { script -qec 'starling compose --cluster ${command} web ${waits}' /dev/null || echo $? > code; }) &> log &`)
+        await eventually(h2, 'docker exec $(docker ps -ql) rm /tmp/waits')
+        await h1.sh('touch signals/go')
+        await eventually(h1, 'cat signals/code', /^9$/)
+      }
+      await shop.run(h1, '--cluster kill web')
+      await eventually(h2, state, /^exited 137$/)
+    })
+
     await t.test('another project of the same name is not replaced', async () => {
       await using shop = await write('twin', { services: { web: { environment: ['A=1'] } } })
       await shop.write({ services: { web: {} } }, { hosts: [h2] })

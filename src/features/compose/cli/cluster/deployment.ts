@@ -126,15 +126,13 @@ async function findVolumes(
     return volume && !isOnNetwork(volume) ? (volume.name ?? []) : []
   })
   const isNew = !placements.some((each) => each.service === name && isAssigned(each))
-  if (
-    !service.stack ||
-    !isNew ||
-    volumes.length === 0 ||
-    isGlobal(service) ||
-    pinnedHostOf(service)
+  if (!service.stack || !isNew || volumes.length === 0 || isGlobal(service)) return []
+  const pinned = hosts.nodes.find(
+    ({ names }) => pinnedHostOf(service) && admitsHost(service, names),
   )
-    return []
-  const move = formatCommand(invocation, 'move', name, 'HOST')
+  const fix = pinned
+    ? 'name the host of the data in the constraint'
+    : `choose with ${formatCommand(invocation, 'move', name, 'HOST')}`
   const search = async (id: string): Promise<string[]> => {
     const { engine } = (await hosts.open(id)).host
     const found = volumes.map((each) =>
@@ -146,21 +144,22 @@ async function findVolumes(
     if (!(thrown instanceof CodedError)) throw thrown
     risks.push({
       cause: `${hosts.nameOf(id)} may have the volumes of ${name}, and cannot be asked (${thrown.message})`,
-      fix: `choose with ${move}`,
+      fix,
     })
     return []
   }
+  if (pinned && (await search(pinned.id)).length > 0) return []
   const holders = (
     await Promise.all(hosts.nodes.map(({ id }) => search(id).catch(unknown(id))))
   ).flat()
   const admitted = hosts.nodes.filter(
     ({ id, names }) => holders.includes(id) && admitsHost(service, names),
   )
-  if (holders.length > 1 || admitted.length < holders.length)
-    throw refusal(
-      `${formatShortList(holders.map((id) => hosts.nameOf(id)))} may have the data of ${name}: choose with ${move}`,
-    )
-  return holders
+  if (holders.length <= 1 && admitted.length === holders.length) return holders
+  const cause = `${formatShortList(holders.map((id) => hosts.nameOf(id)))} may have the data of ${name}`
+  if (!pinned) throw refusal(`${cause}: ${fix}`)
+  risks.push({ cause, fix })
+  return []
 }
 
 /** `found` describes the host that the copy leaves. */
