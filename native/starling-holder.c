@@ -31,11 +31,25 @@
 
 static volatile sig_atomic_t child, is_stopping;
 
+static struct pollfd sockets[2 * ADDRESSES_MAX];
+static volatile sig_atomic_t held;
+
+/*
+ * Leaves new queries to a successor, because those that arrive while the program exits would be lost. A connected
+ * socket gets only its peer's datagrams, but keeps those that it has, and can still send to anybody.
+ */
+static void refuse_new_queries(int fd) {
+    struct sockaddr_in four = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK), .sin_port = htons(PORT)};
+    struct sockaddr_in6 six = {.sin6_family = AF_INET6, .sin6_addr = in6addr_loopback, .sin6_port = htons(PORT)};
+    if (connect(fd, (void *)&six, sizeof six) != 0) connect(fd, (void *)&four, sizeof four);
+}
+
 static void stop(int signal) {
     (void)signal;
+    if (child <= 0) _exit(128 + SIGTERM);
+    for (int at = 0; at < held / 2 && !is_stopping; at++) refuse_new_queries(sockets[at].fd);
     is_stopping = 1;
-    if (child > 0) kill(child, SIGINT);
-    else _exit(128 + SIGTERM);
+    kill(child, SIGINT);
 }
 
 /* Returns -1 if the kernel lacks the address's family. */
@@ -86,8 +100,6 @@ int main(int count, char **arguments) {
         fputs("usage: starling-holder ADDRESS... -- PROGRAM ARGUMENT...\n", stderr);
         return 2;
     }
-    struct pollfd sockets[2 * ADDRESSES_MAX];
-    int held = 0;
     for (int at = 0; at < 2 * ADDRESSES_MAX; at++) close(FIRST_FD + at);
     for (int round = 0; round < 2; round++)
         for (int at = 1; at < end; at++) {

@@ -59,7 +59,7 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/features/docker/**', ['runtimes/{existing-workloads,up}', '**/runtimes/projects']],
   ['src/features/{docker,names}/**', ['features/compose/runtimes/{lifecycle,second-day}']],
   ['{src/features/names/**,native/starling-holder.c}', ['features/compose/runtimes/{drawn,names}']],
-  ['native/starling-holder.c', ['features/names/e2e/names', ...image]],
+  ['native/starling-holder.c', ['features/names/e2e/{holder,names}', ...image]],
   ['src/features/docker/**', ['features/*labels*/**/*']],
   ['src/features/image/**', ['image/*', 'runtimes/host-changes/sequences']],
   ['src/features/kubernetes/**', ['features/policy/e2e/{nodes,pods}']],
