@@ -197,7 +197,7 @@ test('a stack is updated without an error', (t) =>
     await t.test(
       'an update waits for its delay, and watches a container for its monitor',
       async () => {
-        await using other = new ProjectFolder('paced', [h2])
+        const other = new ProjectFolder('paced', [h2])
         const write = (version: string, update_config: object, keys = {}) => {
           const deploy = { replicas: 2, update_config: { order: 'start-first', ...update_config } }
           return other.write({ services: { web: { environment: { version }, deploy, ...keys } } })
@@ -213,6 +213,7 @@ test('a stack is updated without an error', (t) =>
         await write('v3', { monitor: '1m' }, { command: 'sleep 5', restart: 'no' })
         assert.match((await other.try(h2, 'up -d')).stderr, /exited .* the old one stays/)
         assert.equal(await inspect('{{.Id}}'), before)
+        await other.run(h2, 'down')
       },
     )
 
