@@ -24,7 +24,7 @@ import type {
   RouteChangeResult,
 } from '../core/kernel/route.ts'
 import type { RecentTraffic } from '../core/kernel/tables/activity.ts'
-import type { Uplink } from '../core/kernel/uplink.ts'
+import type { Uplink, UplinkQuery } from '../core/kernel/uplink.ts'
 import type { AgentEvent } from '../core/vocabulary/event.ts'
 import type { AsyncResult } from './async-result.ts'
 
@@ -60,11 +60,8 @@ export interface Kernel {
   lookUpEffectiveRoutes(
     questions: readonly EffectiveRouteQuery[],
   ): AsyncResult<readonly EffectiveRouteResult[]>
-  /**
-   * Finds the interface and addresses at which peers reach this host. Ignores addresses inside `subnets`, which are
-   * the host's own container subnets.
-   */
-  locateUplink(subnets: readonly Prefix[]): AsyncResult<Uplink>
+  /** Finds the interface and addresses at which peers reach this host. */
+  locateUplink(query: UplinkQuery): AsyncResult<Uplink>
   /**
    * Brings the bridge to the given state, creating it if necessary. Never removes an address that another program
    * added. Returns an error message, or undefined on success.

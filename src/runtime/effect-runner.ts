@@ -153,7 +153,7 @@ export class EffectRunner {
         // This may spend seconds on a DNS lookup. Run it outside the queue of kernel requests, so that it does not
         // delay them.
         return this.#deliverResult(
-          kernel.locateUplink(effect.subnets),
+          kernel.locateUplink(effect),
           (uplink) => ({ type: 'uplink-located', uplink }),
           kernelUnreadableEvent,
         )

@@ -448,7 +448,7 @@ export function testKernelConformance(
     })
 
     test('the uplink is found with its address', async () => {
-      const uplink = await host.kernel.locateUplink([])
+      const uplink = await host.kernel.locateUplink({ subnets: [] })
       assert.deepEqual([uplink.ifindex, uplink.name], [ifindex, host.linkName])
       assert.deepEqual(
         uplink.nextHops.filter((hop) => hop.family === 4).map((hop) => hop.text),

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
+import type { LabProgramResult } from '../../simulations/lab/programs.ts'
 import {
   fetchOwnSubnets,
   fetchProblems,
@@ -185,6 +186,73 @@ test('--table N considers the networks of every table that the rules lead to', (
         (await fetchProblems(h2)).has('route-shadowed') && (await h2.cli('status')).exitCode === 1
       )
     })
+  }))
+
+test('an uplink with peers stays when a VPN takes the default route, also after a restart', () =>
+  withLab('vpn-default', async (lab) => {
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    await runShellCommand(h1, 'ip route add default via 10.0.1.99')
+    await h1.startAgent()
+    await h1.waitForNote('claim-confirmed')
+    await h2.startAgent(['--seed', h1.address])
+    await h2.waitForNote('claim-confirmed')
+    await waitForConvergence(h1, h2)
+    await runShellCommand(
+      h1,
+      `ip tuntap add wg0 mode tun; ip link set wg0 up; ip addr add 10.99.0.2/32 dev wg0
+      ip route add default dev wg0 table 51820; ip rule add not fwmark 51820 lookup 51820
+      ip rule add lookup main suppress_prefixlength 0`,
+    )
+    const assertStays = async () => {
+      assert.equal((await h1.cli('resync')).exitCode, 0)
+      await waitForConvergence(h1, h2)
+      assert.equal((await h1.callApi('Status')).uplink, 'eth0')
+      assert.deepEqual(
+        (await h2.routes()).map((route) => route.gateway),
+        [h1.address],
+      )
+    }
+    await assertStays()
+    // The second seed is reached only through the VPN.
+    for (const options of [[], ['--seed', '203.0.113.1']]) {
+      await h1.stopAgent()
+      await h1.startAgent(options)
+      await until('h1 has its peer', async () =>
+        (await h1.cli('status', '--wait')).stdout.includes('1 peer agrees'),
+      )
+      await assertStays()
+    }
+  }))
+
+test('a host that is cut off blames itself, and advises no eviction', () =>
+  withLab('own-cable', async (lab) => {
+    const hosts = await startHosts(lab, 3, ['--watch-ms', '250'])
+    const [h1] = hosts
+    assert.ok(h1)
+    for (const host of hosts) await host.waitForNote('claim-confirmed')
+    const port = `-n ${h1.switch} link set ${h1.port}`
+    for (const [cut, mend, cause] of [
+      [`${port} down`, `${port} up`, /this host's link is down: eth0 has no carrier/],
+      [
+        `-n ${h1.namespace} link set eth0 down`,
+        `-n ${h1.namespace} link set eth0 up`,
+        /eth0 is switched off/,
+      ],
+      [`${port} nomaster`, `${port} master br0`, /reaches none of the 2 others/],
+    ] as const) {
+      await waitForConvergence(...hosts)
+      await ip(cut)
+      await until('the others seem down', async () => (await fetchProblems(h1)).has('cut-off'))
+      for (const flags of [[], ['--cluster']]) {
+        const status: LabProgramResult = await h1.cli('status', ...flags)
+        assert.match(status.stdout.replace(/\s+/g, ' '), cause)
+        assert.doesNotMatch(status.stdout, /evict|h1 +OK/)
+        assert.equal(status.exitCode, 1)
+      }
+      await ip(mend)
+      await until('all is well again', async () => (await fetchProblems(h1)).size === 0)
+    }
   }))
 
 test('a second interface that appears is no reason to move', () =>

@@ -122,8 +122,8 @@ export class DryRunKernel implements Kernel {
     )
   }
 
-  locateUplink: Kernel['locateUplink'] = async (subnets) => {
-    const located = await locateUplink(this.#options.uplink, this.#reader, subnets)
+  locateUplink: Kernel['locateUplink'] = async (query) => {
+    const located = await locateUplink(this.#options.uplink, this.#reader, query)
     this.#uplinkIndex = located.ifindex
     return located
   }

@@ -169,8 +169,8 @@ export class NetlinkKernel implements Kernel {
   lookUpEffectiveRoutes: Kernel['lookUpEffectiveRoutes'] = (questions) =>
     this.#reader.lookUpEffectiveRoutes(questions)
 
-  locateUplink: Kernel['locateUplink'] = async (subnets) => {
-    const uplink = await locateUplink(this.#uplink, this.#reader, subnets)
+  locateUplink: Kernel['locateUplink'] = async (query) => {
+    const uplink = await locateUplink(this.#uplink, this.#reader, query)
     this.#uplinkIndex = uplink.ifindex
     return uplink
   }

@@ -8,8 +8,8 @@ import {
   isLinkLocal,
   isUnroutable,
 } from '../../core/ip/address.ts'
-import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
-import type { MissingUplinkReason, Uplink } from '../../core/kernel/uplink.ts'
+import { containsAddress, prefix } from '../../core/ip/prefix.ts'
+import type { MissingUplinkReason, Uplink, UplinkQuery } from '../../core/kernel/uplink.ts'
 import { recordLimits } from '../../core/records/record.ts'
 import type { LinkDetails } from '../../ports/links.ts'
 import type { KernelAddress, KernelReader } from './kernel-reader.ts'
@@ -33,6 +33,7 @@ interface HostNetwork {
   readonly links: readonly LinkDetails[]
   readonly addresses: readonly KernelAddress[]
   readonly seeds: readonly Address[]
+  readonly inUse: UplinkQuery['inUse']
   readonly reader: KernelReader
 }
 
@@ -72,14 +73,11 @@ const virtualLinkKinds: ReadonlySet<string> = new Set([
   'wireguard',
 ])
 
-/**
- * Finds the uplink interface, and the addresses that other hosts use as next hops to this host. Addresses inside
- * `subnets`, the node's container subnets, are ignored.
- */
+/** Finds the uplink interface, and the addresses that other hosts use as next hops to this host. */
 export async function locateUplink(
   options: UplinkOptions,
   reader: KernelReader,
-  subnets: readonly Prefix[],
+  { subnets, inUse }: UplinkQuery,
 ): Promise<Uplink> {
   const seeds = await options.resolveSeedAddresses().catch((): readonly Address[] => [])
   const links = await reader.links()
@@ -88,7 +86,7 @@ export async function locateUplink(
   const addresses = (await reader.addresses()).filter(
     ({ address: own, owned }) => !owned && !subnets.some((subnet) => containsAddress(subnet, own)),
   )
-  const host = { links, addresses, seeds, reader }
+  const host = { links, addresses, seeds, inUse, reader }
   const found = await pickUplinkInterface(options, host)
   const ifindex = found && 'ifindex' in found ? found.ifindex : 0
   const source = found && 'ifindex' in found ? found.source : undefined
@@ -112,8 +110,19 @@ export async function locateUplink(
     mtu,
     alternates: mustStayOnUplink ? [] : findAlternateAddresses(host, nextHops),
   }
+  const down = (!found || 'ifindex' in found) && findDownLink(ifindex, host)
+  if (down) return { ...uplink, lack: { type: 'down', name: down.name, isSetDown: !down.up } }
   if (nextHops.length > 0) return uplink
   return { ...uplink, lack: found && !('ifindex' in found) ? found : { type: 'none' } }
+}
+
+/** Without an uplink (`ifindex` is 0), looks at the former one. A DHCP client takes the address off a dead link. */
+function findDownLink(ifindex: number, host: HostNetwork): LinkDetails | undefined {
+  const known = ifindex || findFormerAddress(host)?.ifindex
+  const links = host.links.filter((link) => (known ? link.ifindex === known : isLanLink(link)))
+  return links.some(({ up, carrier }) => up && carrier)
+    ? undefined
+    : (links.find(({ up }) => up) ?? links[0])
 }
 
 /**
@@ -150,8 +159,9 @@ const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
  * 1. The interface that has a configured next-hop address.
  * 2. The interface that is configured by name.
  * 3. The interface that leads to a seed (bootstrap peer).
- * 4. The interface of the default route.
- * 5. The only interface with a global address.
+ * 4. The interface that was the uplink, if it still leads to a peer. It also beats a VPN that takes the default route.
+ * 5. The interface of the default route.
+ * 6. The only interface with a global address.
  */
 async function pickUplinkInterface(
   options: UplinkOptions,
@@ -162,12 +172,32 @@ async function pickUplinkInterface(
   )
   if (holder) return { ifindex: holder.ifindex, source: undefined }
   if (options.interface !== undefined) return findInterfaceByName(options.interface, host)
+  const toSeeds = await findInterfaceLeadingTo(host.seeds, host)
+  const isVpnLink = ({ ifindex }: UplinkCandidate) =>
+    host.links.some((link) => link.ifindex === ifindex && isVpn(link.kind))
+  if (toSeeds && !isVpnLink(toSeeds)) return toSeeds
+  const byDefault = await findInterfaceLeadingTo(sampleInternetAddresses, host)
+  if (toSeeds && toSeeds.ifindex !== byDefault?.ifindex) return toSeeds
   return (
-    (await findInterfaceLeadingTo(host.seeds, host)) ??
-    (await findInterfaceLeadingTo(sampleInternetAddresses, host)) ??
-    findOnlyUsableInterface(options, host)
+    (await findUplinkInUse(host)) ?? toSeeds ?? byDefault ?? findOnlyUsableInterface(options, host)
   )
 }
+
+async function findUplinkInUse(host: HostNetwork): Promise<UplinkCandidate | undefined> {
+  const former = findFormerAddress(host)
+  const peers = host.inUse?.peers.filter((each) => !isLinkLocal(each)) ?? []
+  const lookups = former ? await host.reader.lookUp(peers) : []
+  const leadsToPeer = lookups.some(
+    ({ type, ifindex }) => (type === 'link' || type === 'gateway') && ifindex === former?.ifindex,
+  )
+  return former && leadsToPeer ? { ifindex: former.ifindex, source: former.address } : undefined
+}
+
+const findFormerAddress = ({ addresses, inUse }: HostNetwork): KernelAddress | undefined =>
+  (inUse?.own ?? [])
+    .filter((hop) => !isLinkLocal(hop))
+    .flatMap((hop) => addresses.filter((held) => isSameAddress(held.address, hop)))
+    .find((held) => !isLoopback(held))
 
 function findInterfaceByName(
   wanted: string,

@@ -22,8 +22,11 @@ export const causalLinksBetweenProblems: readonly {
       'seed-unreachable',
       'seed-unresolvable',
       'node-down',
+      'cut-off',
+      'reclaim-held',
     ],
   },
+  { cause: 'cut-off', consequences: ['node-down'] },
   { cause: 'kernel-unreadable', consequences: ['route-failed', 'bridge-failed', 'forwarding-off'] },
   { cause: 'not-admitted-self', consequences: ['not-admitted', 'join-held'] },
   { cause: 'certificate-expires', consequences: ['not-admitted'] },
@@ -32,6 +35,7 @@ export const causalLinksBetweenProblems: readonly {
   {
     cause: 'outgoing-closed',
     consequences: [
+      'cut-off',
       'seed-unreachable',
       'probes-blocked',
       'route-off-link',

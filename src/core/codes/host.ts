@@ -24,15 +24,16 @@ export const hostEventDefinitions = {
   }),
   'uplink-missing': defineProblem<{ lack: MissingUplinkReason }>({
     meaning:
-      'No interface leads to the other hosts, several might, or `--interface` names none that exists. Others cannot route to this host.',
+      'The link to the other hosts is down, no interface leads to them, several might, or `--interface` names none that exists. Others cannot route to this host.',
     examples: [
       { lack: { type: 'none' } },
+      { lack: { type: 'down', name: 'eth0' } },
       { lack: { type: 'several', names: ['eth0', 'eth1'] } },
       { lack: { type: 'absent', wanted: 'eth9', names: ['eth0'] } },
     ],
     describe: ({ lack }) => describeMissingUplink(lack),
     check: '`ip -br address`',
-    fix: 'Give an interface an address, or name the right one: `--interface` or `--next-hop`.',
+    fix: 'Check the cable. Otherwise give an interface an address, or name the right one: `--interface` or `--next-hop`.',
   }),
   'kernel-resync': defineLogEvent<{ reason: string }>({
     meaning:
@@ -401,6 +402,11 @@ function describeMissingUplink(reason: MissingUplinkReason): DiagnosticMessage {
       return warningMessage(
         'no interface of this host leads to other hosts: they cannot route to this node',
         'give an interface an address, or set --interface or --next-hop',
+      )
+    case 'down':
+      return warningMessage(
+        `this host's link is down: ${reason.name} ${reason.isSetDown ? 'is switched off' : 'has no carrier'}`,
+        reason.isSetDown ? `run ip link set ${reason.name} up` : 'check its cable and switch port',
       )
     case 'several':
       return warningMessage(

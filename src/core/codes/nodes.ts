@@ -219,6 +219,16 @@ export const nodeEventDefinitions = {
     check: '`starling peers` says since when',
     fix: 'Start the agent, or bring the host back. If it is [gone for good](../guides/troubleshooting.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   }),
+  'cut-off': defineProblem<{ hosts: number }>({
+    meaning: 'Two or more other hosts are known, and none of them answers.',
+    examples: [{ hosts: 3 }],
+    describe: ({ hosts }) =>
+      warningMessage(
+        `this host reaches none of the ${hosts} others, so it is probably the one that is cut off`,
+        'check its cable, switch port and firewall, and then the power of the others',
+      ),
+    check: '`ping` of another host',
+  }),
   /**
    * `names` and `nodes` are parallel lists of the nodes that are due for eviction. `known` is the number of known
    * nodes, and `living` is how many of them respond.
@@ -527,7 +537,7 @@ const nodeDownMessages: Readonly<
   'host-down': ({ node, name }, found) =>
     warningMessage(
       `host ${name} does not answer: its routes are unreachable until it does (${found})`,
-      `if it never comes back: ${evictCommand(node)} frees its subnet`,
+      `check its power and its cable; if it never comes back, ${evictCommand(node)} frees its subnet`,
     ),
 }
 

@@ -99,7 +99,7 @@ export class RecordPublisher {
     this.#context.markMet('uplink')
     this.#context.reportProblems(
       'uplink',
-      nextHops.length === 0 && { code: 'uplink-missing', lack },
+      (nextHops.length === 0 || lack.type === 'down') && { code: 'uplink-missing', lack },
     )
     if (!isMoved) return
     this.#context.wake('record')

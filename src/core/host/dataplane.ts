@@ -3,7 +3,7 @@
 import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, RouteChangeResult } from '../kernel/route.ts'
 import { recordUnlessTombstone } from '../records/record.ts'
-import type { RecordChange } from '../records/record-map.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { ExcludedSubnetsUpdater } from '../routing/excluded-subnets-updater.ts'
 import { KernelCacheInvalidator } from '../routing/kernel-cache-invalidator.ts'
 import { KernelEventHandler } from '../routing/kernel-event-handler.ts'
@@ -22,7 +22,15 @@ const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
  */
 const assumedLostChanges = 1_000
 
-type DataplaneDeps = Omit<HostResourcesDeps, 'router' | 'cacheInvalidator' | 'wake' | 'requestDump'>
+type DataplaneDeps = Omit<
+  HostResourcesDeps,
+  'router' | 'cacheInvalidator' | 'wake' | 'requestDump'
+> & {
+  readonly records: RecordMap
+}
+
+/** Each costs a lookup in the kernel. */
+const uplinkWitnessesMax = 32
 
 export class Dataplane {
   readonly router: Router
@@ -171,8 +179,15 @@ export class Dataplane {
   }
 
   locateUplink(): void {
-    const subnets = this.#deps.claimant.claims.map(({ prefix }) => prefix)
-    this.#context.emit({ type: 'locate-uplink', subnets })
+    const { claimant, records, own } = this.#deps
+    const subnets = claimant.claims.map(({ prefix }) => prefix)
+    const peers = records
+      .records()
+      .filter(({ origin }) => origin !== this.#context.config.self)
+      .slice(0, uplinkWitnessesMax)
+      .flatMap(({ nextHops }) => nextHops)
+    const inUse = { own: own.lastNextHops, peers }
+    this.#context.emit({ type: 'locate-uplink', subnets, inUse })
   }
 
   // Handles an event from the kernel or firewall adapter: either a change notification, or the result of a request.

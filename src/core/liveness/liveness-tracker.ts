@@ -395,6 +395,7 @@ export class LivenessTracker {
     if (isAgentOrHostDown(is) || isAgentOrHostDown(was)) this.#deps.scheduleAutoEviction()
     if (record) this.#reportStateChange(record, is, was)
     else context.reportProblems(`missed/${node}`)
+    this.#reportCutOff()
     if (isAgentOrHostDown(is) !== isAgentOrHostDown(was))
       this.#deps.recomputePeersIn(records.size <= fullMeshNodeLimit ? 0 : recomputePeersDelayMs)
     if (record && isHostGone(is) !== isHostGone(was)) {
@@ -437,6 +438,17 @@ export class LivenessTracker {
     // single report affects no route, so the answer can back off.
     const spacingMs = backoffMs(refuteBackoff, reportCount > 1 ? 1 : this.#recentRefutations)
     this.#refuteTimer.dueIn(Math.max(0, this.#refutedAt + spacingMs - now))
+  }
+
+  #reportCutOff(): void {
+    const { records, peers } = this.#deps
+    const hosts = this.#outages.size
+    const isCutOff =
+      peers.size === 0 &&
+      hosts > 1 &&
+      hosts >= records.size - 1 &&
+      [...this.#outages.values()].every(({ state }) => state === 'host-down')
+    this.#context.reportProblems('cut-off', isCutOff && { code: 'cut-off', hosts })
   }
 
   #reportStateChange(record: NodeRecord, is: Liveness, was: Liveness): void {

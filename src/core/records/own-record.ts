@@ -72,6 +72,8 @@ export class OwnRecord {
   wireguard: Pick<AdvertisedWireguardSettings, 'relays' | 'isUserspace' | 'isRequired'>
   keys: ProofsOfKeyPossession | undefined
   staged: readonly SettingRolloutStatus[] = []
+  /** The next hops that this node last had, even if it has none now, or has just started. */
+  lastNextHops: readonly Address[]
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
    * The incarnation with which this node last refuted a false statement about itself, such as an eviction. Seeing our
@@ -86,6 +88,7 @@ export class OwnRecord {
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
     this.#entry = restored.entry
     const { entry, incarnation } = restored
+    this.lastNextHops = recordUnlessTombstone(entry)?.nextHops ?? []
     this.previousAddresses = recordUnlessTombstone(entry)?.formerly ?? []
     this.addressChangeCount = recordUnlessTombstone(entry)?.moves ?? 0
     this.nat = config.publicAddresses?.length ? undefined : recordUnlessTombstone(entry)?.nat
@@ -129,6 +132,7 @@ export class OwnRecord {
   setUplink(uplink: Uplink): boolean {
     const before = this.underlay
     this.#uplink = uplink
+    if (uplink.nextHops.length > 0) this.lastNextHops = uplink.nextHops
     return !isDeepEqual(before, this.underlay)
   }
 

@@ -21,6 +21,7 @@ import type {
   RouteChange,
 } from '../kernel/route.ts'
 import type { NftSetElements } from '../kernel/tables/table.ts'
+import type { UplinkQuery } from '../kernel/uplink.ts'
 import type { PagedList } from '../lists/pages.ts'
 import type { StoredRelayChoice } from '../paths/path-to-peer.ts'
 import type { ProbeBatch } from '../paths/probe.ts'
@@ -207,7 +208,7 @@ export type Effect =
    * Finds the interface and addresses through which other hosts reach this host, ignoring addresses in `subnets`.
    * Answered by `uplink-located` or `kernel-unreadable`.
    */
-  | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
+  | ({ readonly type: 'locate-uplink' } & UplinkQuery)
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceReconcileRequest)
   /**

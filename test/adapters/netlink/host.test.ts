@@ -330,7 +330,7 @@ function uplinks(): void {
 
   const locate = async (uplink: Partial<UplinkOptions>) => {
     const kernel = makeKernel(uplink)
-    const { name, nextHops } = await kernel.locateUplink([])
+    const { name, nextHops } = await kernel.locateUplink({ subnets: [] })
     await kernel.stop()
     return [name, ...nextHops.map(({ text }) => text)]
   }
@@ -378,7 +378,7 @@ function uplinks(): void {
     await ip('link set lan1 up')
     await ip('address add 10.0.7.1/24 dev lan1')
     const kernel = makeKernel({})
-    const { nextHops, lack } = await kernel.locateUplink([])
+    const { nextHops, lack } = await kernel.locateUplink({ subnets: [] })
     await kernel.stop()
     await ip('link del lan1')
     assert.deepEqual(nextHops, [])
@@ -403,7 +403,7 @@ function uplinks(): void {
   test('has no next hop on a configured interface that does not exist, and names those that do', async () => {
     await ip(`link property add dev ${host.linkName} altname enp3s0f1-uplink`)
     const kernel = makeKernel({ interface: 'absent0' })
-    const { lack } = await kernel.locateUplink([])
+    const { lack } = await kernel.locateUplink({ subnets: [] })
     await kernel.stop()
     assert.ok(lack?.type === 'absent' && lack.wanted === 'absent0')
     assert.ok(lack.names.includes('other0'))
@@ -422,11 +422,11 @@ function uplinks(): void {
       former: [],
       answers: disabledNeighbourProxyConfig,
     })
-    assert.equal((await kernel.locateUplink([])).name, host.linkName)
+    assert.equal((await kernel.locateUplink({ subnets: [] })).name, host.linkName)
     await ip('address add 172.16.0.8/22 dev other0')
     await ip('address del 10.0.5.1/24 dev other0')
     assert.equal(
-      (await kernel.locateUplink([parsePrefixOrThrow('172.16.0.0/22')])).name,
+      (await kernel.locateUplink({ subnets: [parsePrefixOrThrow('172.16.0.0/22')] })).name,
       host.linkName,
     )
     await kernel.stop()
@@ -458,7 +458,7 @@ function forwarding(): void {
     writeFileSync(v6, '0')
     await ip('link add other0 type bridge')
     assert.deepEqual([believes(host.linkName), believes('other0')], ['1', '1'])
-    assert.equal((await host.kernel.locateUplink([])).name, host.linkName)
+    assert.equal((await host.kernel.locateUplink({ subnets: [] })).name, host.linkName)
     assert.deepEqual(await host.kernel.ensureForwarding([4], []), {
       restored: ['net.ipv4.ip_forward'],
     })
@@ -475,7 +475,7 @@ function forwarding(): void {
     const host = await makeKernelFixture()
     writeFileSync(v6, '1')
     writeFileSync('/proc/sys/net/ipv6/conf/all/accept_ra', '1')
-    await host.kernel.locateUplink([])
+    await host.kernel.locateUplink({ subnets: [] })
     await host.kernel.ensureForwarding([6], [])
     assert.equal(believes(host.linkName), '1')
     writeFileSync(v6, '0')
@@ -486,7 +486,7 @@ function forwarding(): void {
     await ip(`link set ${host.linkName} up`)
     await ip(`address add 10.0.1.70/24 dev ${host.linkName}`)
     assert.equal(believes(host.linkName), '1')
-    await host.kernel.locateUplink([])
+    await host.kernel.locateUplink({ subnets: [] })
     await host.kernel.ensureForwarding([6], [])
     assert.equal(believes(host.linkName), '2')
     await host.stop()
