@@ -1,6 +1,8 @@
 /** Tests masquerading and opening on real hosts: which source address outsiders see, and what happens to the rules. */
 
 import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
@@ -15,6 +17,7 @@ import {
   waitForConvergence,
   withLab,
 } from './lab.ts'
+import { writeLauncherWithCustomNft } from './with-nft.ts'
 
 /** Adds a host without an agent to the LAN, which knows no route to containers. */
 async function addOutsider(lab: Lab): Promise<{ host: LabHost; echo: Container }> {
@@ -201,6 +204,33 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     assert.equal((await h1.cli('purge')).exitCode, 0)
     assert.equal(await runShellCommand(h1, 'iptables -S'), before)
     assert.deepEqual([...(await fetchProblems(h1)).keys()], ['purged'])
+  }))
+
+test('an announcement changes only our own table, without reading the other ones', () =>
+  withLab('announce', async (lab) => {
+    const host = await lab.addHost()
+    await runShellCommand(host, 'iptables -P FORWARD DROP')
+    const calls = join(host.directory, 'nft-calls')
+    const loggedNft = ['sh', '-c', `'echo "$*" >> ${calls}; exec /usr/sbin/nft "$@"'`, 'nft']
+    await host.startAgent(
+      ['--open-forward'],
+      await writeLauncherWithCustomNft(loggedNft, host.directory),
+    )
+    await waitForConvergence(host)
+    const readings = async () => (await readFile(calls, 'utf8')).match(/list chains/g)?.length ?? 0
+    const announce = async (prefix: string) => {
+      assert.equal((await host.cli('announce', prefix)).exitCode, 0)
+      await until('the table has it', async () =>
+        (await runShellCommand(host, 'nft list table inet starling-forward')).includes(prefix),
+      )
+    }
+    // The first one adds the rules for announced prefixes.
+    await announce('192.168.0.0/24')
+    const before = await readings()
+    assert.ok(before > 0)
+    for (let count = 1; count <= 20; count += 1) await announce(`192.168.${2 * count}.0/24`)
+    // The agent also reads the firewall after its own changes to other tables, and twice a minute.
+    assert.ok((await readings()) - before < 10, await readFile(calls, 'utf8'))
   }))
 
 test('packets that firewalld rejects are allowed too, without further advice', () =>

@@ -92,6 +92,7 @@ export function createFirewall({
     onRepairNeeded: () => changed(),
     onMissedTransaction() {
       rules.markDirty()
+      forwardRules.forgetReading()
       changed()
     },
   })
@@ -112,6 +113,7 @@ export function createFirewall({
   }
   const forwardRules = new ForwardRuleInstaller({
     name,
+    clock,
     ownTables,
     writeTable: writeForwardTable,
     isDryRun,
@@ -143,6 +145,7 @@ export function createFirewall({
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (others.some(isOurs)) isForwardTableAbsent = false
     isSwept &&= others.length === 0
+    if (others.length > 0) forwardRules.forgetReading()
     if (isSurveyed || others.some((change) => isOurs(change) || forwardRules.isAffectedBy(change)))
       changed()
   }
@@ -216,7 +219,7 @@ export function createFirewall({
       const contents = validateBridgeName(request.table.contents(request.desired))
       return tableWriter.reconcile(request.table, contents, request)
     }
-    await catchUp()
+    if (!(await catchUp()) || request.isResync) forwardRules.forgetReading()
     if (request.isResync) managedTables.forget(kernelTableNames(name, forwardTable))
     return forwardRules.reconcile(validateBridgeName(request.desired))
   }

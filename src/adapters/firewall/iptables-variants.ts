@@ -71,7 +71,7 @@ export async function dumpIptablesVariants(
     readLoadedTables = readLegacyIptablesTableNames,
     onFailure,
   }: {
-    readonly table?: 'filter' | 'raw' | 'mangle'
+    readonly table?: 'filter' | 'raw' | 'mangle' | 'nat' | 'security'
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly readLoadedTables?: (family: Family) => Promise<readonly string[]>
     /** If given, a variant that fails is left out. */

@@ -8,9 +8,12 @@ import { forwardMarks } from '../../core/kernel/tables/forward-marks.ts'
  */
 export type MarkUse = 'sets-byte' | 'whole-mark' | undefined
 
-/** True if the text of a rule of iptables, or the JSON of one of nftables, reads or writes the connection's mark. */
+/**
+ * True if the text of a rule of iptables, or the JSON of one of nftables, may read or write the connection's mark. nft
+ * 1.0.6 does not say which extension of iptables a rule has.
+ */
 export const usesConnectionMark = (rule: string): boolean =>
-  /connmark|"ct":\{"key":"mark"/i.test(rule)
+  /connmark|"ct":\{"key":"mark"|"xt":null/i.test(rule)
 
 const coversByte = (bits: unknown): boolean => (Number(bits) & forwardMarks.mask) !== 0
 

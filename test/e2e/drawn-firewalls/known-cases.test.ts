@@ -300,6 +300,26 @@ if (await rerunOffline(import.meta.url))
         assert.ok((await network.continueCalls(running)).every(({ isAnswered }) => isAnswered))
       })
 
+    const restore = 'meta mark set ct mark'
+    for (const [place, script] of Object.entries({
+      'a table mangle that nft has written': `nft 'table ip mangle { chain PREROUTING { type filter hook prerouting priority mangle; ${restore}; }; }'`,
+      'a table with only NAT': `nft 'table ip multi { chain c { type nat hook prerouting priority -90; ${restore}; }; }'`,
+      "iptables' table nat": 'iptables-nft -t nat -A POSTROUTING -j CONNMARK --restore-mark',
+      "iptables' table security": 'iptables-nft -t security -A FORWARD -m connmark --mark 1',
+    }))
+      await t.test(`connection marks are left to ${place}`, async () => {
+        await start({ ...open, refusal: 'policy' }, '', withVpn)
+        const countMarked = async () => {
+          await network.tryCalls(running)
+          assert.ok((await network.continueCalls(running)).every(({ isAnswered }) => isAnswered))
+          return sh('conntrack -L --mark 0x82000000/0xfe000000 2> /dev/null').length
+        }
+        assert.notEqual(await countMarked(), 0)
+        sh(`${script}; conntrack -F`)
+        await runAgent(withVpn)
+        assert.equal(await countMarked(), 0)
+      })
+
     for (const [kind, script] of Object.entries({
       'in iptables': `iptables-nft -P FORWARD DROP; iptables-nft -P OUTPUT DROP
         iptables-nft -A OUTPUT -o wg0 -j ACCEPT; iptables-nft -A OUTPUT -p udp --dport 1194 -j ACCEPT`,

@@ -7,6 +7,9 @@ import type { Family } from '../../../core/ip/address.ts'
 import { type DesiredForwardRules, needsForwardRules } from '../../../core/kernel/resources.ts'
 import { type ForwardTableState, forwardTable } from '../../../core/kernel/tables/forward.ts'
 import { families, type NftTableDefinition } from '../../../core/kernel/tables/table.ts'
+import { isDeepEqual } from '../../../core/step/equal.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Clock } from '../../../ports/clock.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
 import type { NftChange } from '../../../ports/nftables.ts'
 import {
@@ -29,6 +32,7 @@ import { type FirewallSnapshot, namingTable, readFirewallSnapshot } from './snap
 
 export interface ForwardRuleInstallerOptions {
   readonly name: string
+  readonly clock?: Pick<Clock, 'now'>
   readonly ownTables: readonly NftTableDefinition[]
   /** Writes starling's own table, or removes it. */
   writeTable(state: ForwardTableState | undefined): Promise<TableWriteOutcome | undefined>
@@ -40,6 +44,17 @@ export interface ForwardRuleInstallerOptions {
   readonly isGuess?: boolean | undefined
 }
 
+interface SettledReading {
+  readonly desired: DesiredForwardRules
+  readonly snapshot: FirewallSnapshot
+  readonly until: Millis
+}
+
+/** Legacy iptables reports no changes, so a reading expires. */
+const readingValidMs = 30_000
+
+const withoutMembers = ({ cluster, remoteSubnets, announced, ...rest }: DesiredForwardRules) => rest
+
 export class ForwardRuleInstaller {
   readonly #options: ForwardRuleInstallerOptions
   #written: ReadonlyMap<string, OwnChains> = new Map()
@@ -47,6 +62,9 @@ export class ForwardRuleInstaller {
   /** True at first, because an earlier run may have left the pass chain behind. */
   #mayHavePassChain = true
   #lacksConnmarkModule = false
+  /** The last reading of the firewall, if that needed no change, and no change has been reported since. */
+  #settled: SettledReading | undefined
+  #changeCount = 0
   /** The families in which the policy has been set to DROP, for the caller to take and report. */
   readonly dropPoliciesSet: Family[] = []
 
@@ -65,13 +83,19 @@ export class ForwardRuleInstaller {
   async reconcile(desired: DesiredForwardRules): Promise<TableWriteOutcome> {
     const { name, writeTable, isGuess } = this.#options
     const policy = this.#scopeOfPolicy(desired)
-    const snapshot = await readFirewallSnapshot({ ...this.#options, desired, policy })
+    const settled = this.#takeReadingFor(desired)
+    const changeCount = this.#changeCount
+    const snapshot =
+      settled?.snapshot ?? (await readFirewallSnapshot({ ...this.#options, desired, policy }))
     const state = this.#planTable(desired, snapshot)
     const failures: unknown[] = []
     const plan = (each: ForwardTableState) =>
       planChanges({ name, snapshot, state: each, written: this.#written, isGuess })
     // A guess writes no table, so its pass chain cannot rely on marks.
     let changes = plan(isGuess ? { ...state, markCarrier: undefined } : state)
+    const isSettled = !isIncomplete(snapshot) && changes.every(({ script }) => !script)
+    // Only a fresh reading may lead to a change of other programs' chains.
+    if (settled && !isSettled) return this.reconcile(desired)
     const closes = Boolean(state.allowFrom ?? state.docker ?? state.firewalld)
     const needsTable =
       !isGuess &&
@@ -102,6 +126,8 @@ export class ForwardRuleInstaller {
     // Without either setting, the table only shortens the rules for announced prefixes, which work without it.
     if (state.opens || state.allowFrom) throwFirst([...failures, ...failuresToReadRules(snapshot)])
     throwFirst(failuresOfPolicy(snapshot, failures))
+    const until = settled?.until ?? (this.#options.clock?.now() ?? -Infinity) + readingValidMs
+    if (isSettled && changeCount === this.#changeCount) this.#settled = { desired, snapshot, until }
     return (['restored', 'written'] as const).find((each) => outcomes.includes(each)) ?? 'as it was'
   }
 
@@ -119,12 +145,31 @@ export class ForwardRuleInstaller {
     const failures: unknown[] = []
     const changes = planChanges({ name, snapshot, state: undefined, written: this.#written })
     this.#state = undefined
+    this.forgetReading()
     for (const each of changes) if (each.policy?.switchesForwardingOff) switchForwardingOff(6)
     await this.#apply(changes, failures)
     throwFirst(failures)
     await this.#options.writeTable(undefined)
     throwFirst(policy ? failuresOfPolicy(snapshot, []) : snapshot.failures)
     return changes.flatMap((each) => each.policy ?? [])
+  }
+
+  /** Called when another program may have changed the firewall. */
+  forgetReading(): void {
+    this.#changeCount += 1
+    this.#settled = undefined
+  }
+
+  /** A host or a prefix that comes or goes usually changes only the sets of our own table. */
+  #takeReadingFor(desired: DesiredForwardRules): SettledReading | undefined {
+    const last = this.#settled
+    this.#settled = undefined
+    const serves =
+      last !== undefined &&
+      (this.#options.clock?.now() ?? Infinity) < last.until &&
+      isDeepEqual(withoutMembers(last.desired), withoutMembers(desired)) &&
+      !isDeepEqual(last.desired, desired)
+    return serves ? last : undefined
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */
@@ -164,10 +209,7 @@ export class ForwardRuleInstaller {
         : (planned.firewalld ?? before?.firewalld ?? assumeStrictestLimits(desired, snapshot))
     // A connection has one mark, which is left to the agent with the default protocol number.
     const needsPacketMarks =
-      firewalld?.acceptsStandIns ||
-      this.#lacksConnmarkModule ||
-      this.#options.name !== 'starling' ||
-      snapshot.isIptablesUnreadable
+      firewalld?.acceptsStandIns || this.#lacksConnmarkModule || this.#options.name !== 'starling'
     const markCarrier = planned.markCarrier && (needsPacketMarks ? 'packet' : planned.markCarrier)
     this.#state = { ...planned, docker: planned.docker ?? before?.docker, firewalld, markCarrier }
     return this.#state

@@ -88,7 +88,10 @@ function chooseMarkCarrier(snapshot: FirewallSnapshot): MarkCarrier | undefined 
   if (markUsesAt(isOnForwardingPath).includes('sets-byte') || markUsesAt(seesOurMarks).length > 0)
     return undefined
   const chains = bases.flatMap(({ tableChains }) => [...tableChains.values()])
-  const isTaken = chains.some(({ rules }) => rules.some((rule) => rule.usesConnectionMark))
+  const isTaken =
+    snapshot.hasOtherMarkUser ||
+    snapshot.failures.length > 0 ||
+    chains.some(({ rules }) => rules.some((rule) => rule.usesConnectionMark))
   // Beside marked connections, a packet without a connection keeps its own mark after the forward hook.
   return isTaken || markUsesAt(({ hook }) => hook === 'postrouting')[0] ? 'packet' : 'connection'
 }

@@ -41,6 +41,7 @@ import {
 import { listNftRuleTexts, runListing } from '../nft-listing.ts'
 import { isStarlingTable } from '../own-tables.ts'
 import { ignoreMissingProgram, ProgramError, runProgramAllowingNonzeroExit } from '../program.ts'
+import { mayOthersUseConnectionMarks } from './other-mark-users.ts'
 import { isManagedThroughNft } from './own-chains.ts'
 
 export interface FirewallSnapshot {
@@ -69,6 +70,8 @@ export interface FirewallSnapshot {
   readonly isIptablesUnreadable: boolean
   /** True if nft has written rules into a table `filter`, which iptables then leaves out. */
   readonly hasIncompatibleFilter: boolean
+  /** True if a table that `chains` lacks may use connection marks. */
+  readonly hasOtherMarkUser: boolean
   /** Why some rules are missing from the snapshot. */
   readonly failures: readonly ProgramError[]
 }
@@ -126,7 +129,7 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
     }
   }
   // A drop in iptables' other tables is deliberate. So are kube-proxy's, and its table can take megabytes.
-  const known = new Set([...managed, 'ip mangle', 'ip6 mangle', 'ip security', 'ip6 security'])
+  const known = new Set([...managed, 'ip security', 'ip6 security'])
   const listed = await listChains(known).catch((thrown) => noteFailure(thrown) ?? [])
   const mayFilter = ({ family, table, hook }: ListedChain) =>
     hook &&
@@ -159,7 +162,14 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
       baseChains.some((chain) => chain.hook === 'output' && chain.rules.length > 0),
   )
   const nftRuleTexts = await listNftRuleTexts(copyable.map(([table]) => table)).catch(noteFailure)
+  const unread = (listed ?? []).filter(
+    (each) =>
+      !managed.has(tableOf(each)) &&
+      !nftTables.get(tableOf(each))?.baseChains.length &&
+      !isStarlingTable(each.table, ownTables),
+  )
   return {
+    hasOtherMarkUser: await mayOthersUseConnectionMarks(desired ? unread : [], poolFamilies ?? []),
     chains: { 4: chainsIn(4), 6: chainsIn(6) },
     nftRuleTexts: nftRuleTexts ?? new Map(),
     policy: policy && (await readPolicyFacts(policy, iptables, { isLegacyDefault })),
