@@ -173,7 +173,7 @@ const projectImportRules: readonly ImportRule[] = [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
       '^src/core/(records/(digest|record)|admission/(credential|trust-store)|kernel/(firewall-needs|resources|tables/table)|host/forward-rules|vocabulary/note)[.]ts$',
       '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
-      '^src/ports/(clock|system-clock|errors|host-path)[.]ts$',
+      '^src/ports/(clock|system-clock|errors|host-path|serial-queue)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
       '^src/adapters/host/(mtu|probe|atomic-file|own-files|run-files)[.]ts$',
       '^src/adapters/firewall/(frontends/[\\w-]+|config-files|iptables-variants|iptables-chains|nft|own-tables|program|leftovers|refusals|survey|firewall|forward-policy/(forwarding-change|unused-forwarding)|evaluate-chains)[.]ts$',

@@ -2,12 +2,9 @@
 
 import { createServer, type Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
-import type { Address } from '../core/ip/address.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
-import type { ExplainResponse } from '../wire/proto/starling.ts'
-import { explainAddress } from './explain.ts'
-import { createRemoteLeaseLookup, serveForwardedCalls } from './forward.ts'
+import { serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
 import { type HandlerDeps, operatorServiceHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
@@ -33,10 +30,6 @@ const reflectionDescriptor = readProto(new URL('../wire/proto/reflection.proto',
 
 const healthDescriptor = readProto(new URL('../wire/proto/health.proto', import.meta.url))
 
-export interface AgentApiServer extends ClosableListener {
-  explain(address: Address): Promise<ExplainResponse>
-}
-
 export interface ApiOptions extends HandlerDeps {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
@@ -56,10 +49,9 @@ type ServiceRegistration = readonly [
  * Starts the API server. Rejects with a SocketError, whose code is `already-running` if another agent is listening on
  * the socket.
  */
-export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
-  const { agentControl, peerRpc, inspector, clock, socket, services = [] } = options
+export async function serveApi(options: ApiOptions): Promise<ClosableListener> {
+  const { peerRpc, clock, socket, services = [] } = options
   serveForwardedCalls(peerRpc, services, options)
-  const askLease = createRemoteLeaseLookup(peerRpc)
   const longRunningCalls = new LongRunningCallRegistry()
   // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
   // limit.
@@ -136,7 +128,6 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
     throw thrown
   }
   return {
-    explain: (address) => explainAddress(agentControl, address, { askLease, inspector }),
     close: async () => {
       longRunningCalls.abortAll()
       readOnlyLongRunningCalls.abortAll()

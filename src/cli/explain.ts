@@ -141,7 +141,7 @@ function addressRows(answer: api.ExplainResponse): Rows {
   ]
 }
 
-function prefixRows(answer: api.ExplainPrefixResponse): Rows {
+export function prefixRows(answer: api.ExplainPrefixResponse): Rows {
   const { prefix, claims, announcers, routes, excludedBy, leftOut } = answer
   const shown = (all: number) => Math.min(all, maxRowsPerList)
   const more =

@@ -5,7 +5,6 @@ import type { FeatureGrpcService } from '../api/service.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
-import type { Address } from '../core/ip/address.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
 import type { CoreConfig } from '../core/vocabulary/config.ts'
 import type { AgentEvent, ProblemReport } from '../core/vocabulary/event.ts'
@@ -100,5 +99,4 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   kernelWaitMs(): number | undefined
   recentNotes(count: number): readonly TimestampedLogNote[]
   listMissingPrivileges(): Promise<readonly api.MissingPrivilegeInfo[]>
-  explain(address: Address): Promise<api.ExplainResponse>
 }

@@ -8,10 +8,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, beforeEach, describe, test } from 'node:test'
 import { connectApi } from '../../src/api/client.ts'
-import { type AgentApiServer, readOnlySocketPath, serveApi } from '../../src/api/server.ts'
+import { readOnlySocketPath, serveApi } from '../../src/api/server.ts'
 import { SocketError } from '../../src/api/socket.ts'
 import { defaultNoteFormatter } from '../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
+import type { ClosableListener } from '../../src/ports/listener.ts'
 import {
   failingPeerRpc,
   fakeHostInspector,
@@ -38,7 +39,7 @@ beforeEach(() => {
 
 const serve = (
   groups: { readonly socketGroup?: string; readonly readOnlySocketGroup?: string } = {},
-): Promise<AgentApiServer> =>
+): Promise<ClosableListener> =>
   serveApi({
     ...groups,
     socket,

@@ -3,7 +3,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type AgentApiServer, serveApi } from '../../src/api/server.ts'
+import { serveApi } from '../../src/api/server.ts'
 import type { FeatureGrpcService } from '../../src/api/service.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
@@ -18,6 +18,7 @@ import type { ContainerNamesView, ServicesView } from '../../src/features/offers
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/host-inspector.ts'
+import type { ClosableListener } from '../../src/ports/listener.ts'
 import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedLogNote } from '../../src/ports/telemetry.ts'
@@ -61,7 +62,7 @@ export interface FakeAgent {
   recentNotes: TimestampedLogNote[]
   /** How many clients are watching. */
   readonly watcherCount: () => number
-  readonly server: AgentApiServer
+  readonly server: ClosableListener
   stop(): Promise<void>
 }
 

@@ -2,6 +2,7 @@
 
 import { queryClusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { runExplain } from './explain.ts'
 import type { WebPageSettings } from './feature.ts'
 import { serveWebPage } from './server.ts'
 import { createWebPageDataSource } from './snapshot.ts'
@@ -9,7 +10,7 @@ import { createWebPageDataSource } from './snapshot.ts'
 export async function listen(
   context: DaemonContext<WebPageSettings>,
 ): Promise<RunningFeature | undefined> {
-  const { config, agentControl, clock, log, recentNotes, explain } = context
+  const { config, agentControl, clock, log, recentNotes } = context
   const { uiListen: endpoint, web } = config
   if (!endpoint) return undefined
   const page = await serveWebPage({
@@ -17,7 +18,7 @@ export async function listen(
     clock,
     recent: recentNotes,
     watch: agentControl.watch,
-    explainAddress: explain,
+    explain: (subject) => runExplain(config.socket, subject),
     wallMs: Date.now,
     health: () => queryClusterHealth(agentControl),
     endpoint: { host: endpoint.host.text, port: endpoint.port, ...web },

@@ -56,4 +56,8 @@ export interface WebPageSnapshot {
   readonly lists: WebPageTables
 }
 
+export type WebPageExplanation =
+  | { readonly rows: readonly (readonly [label: string, text: string])[] }
+  | { readonly problem: string }
+
 export type WebPageLogEvent = Omit<api.EventInfo, 'fields' | 'dropped'>

@@ -1,4 +1,4 @@
-/** Serves the web page: its files, its event stream and searches. Read-only. */
+/** Serves the web page: its files, its updates and searches. Read-only. */
 
 import { existsSync, readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -9,18 +9,18 @@ import {
   startHttpServer,
   type WebEndpoint,
 } from '../../adapters/web/http-server.ts'
-import { type Address, parseAddress } from '../../core/ip/address.ts'
-import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import { toPrintable } from '../../core/text/printable.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { viewersMax } from './connected-viewers.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
+import type { WebPageExplanation } from './messages.ts'
 import { toPrintableJson } from './snapshot-diff.ts'
-import { type WebPageDataSource, WebPageEventStream } from './web-page-event-stream.ts'
+import { UpdateFeed, type WebPageDataSource } from './update-feed.ts'
 
 export interface WebPageOptions extends WebPageDataSource {
   readonly endpoint: WebEndpoint
-  readonly explainAddress: (address: Address) => Promise<object>
-  readonly explainPrefix: (prefix: Prefix) => object
-  readonly health: () => Promise<object>
+  explain(subject: string): Promise<WebPageExplanation>
+  /** Called with unexpected errors, which do not stop the agent. */
+  onError(thrown: unknown): void
   /** The directory with the page's static files. Defaults to the build's output directory. */
   readonly directory?: string
 }
@@ -30,36 +30,34 @@ export interface WebPageOptions extends WebPageDataSource {
  */
 export async function serveWebPage(options: WebPageOptions): Promise<ClosableListener> {
   const files = readWebPageAssets(options.directory)
-  const stream = new WebPageEventStream(options)
+  const feed = new UpdateFeed(options)
   const explain = createExplainHandler(options)
-  const health = createHealthHandler(options)
-  try {
-    const listener = await startHttpServer(options.endpoint, '--ui-listen', (request, response) => {
-      for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
-      const { pathname, searchParams } = new URL(`http://page${request.url ?? '/'}`)
-      const file = files.get(pathname)
-      if (file) sendFile(request, response, file)
-      else if (!pathname.startsWith('/api/')) replyWithText(response, 404, 'Not found.')
-      // Reject cross-site requests. The other site could not read the response, but the request would still consume
-      // resources.
-      else if (isCrossSiteRequest(request))
-        sendJson(response, 403, { problem: 'Only the page itself may request this.' })
-      else if (pathname === '/api/watch') serveEventStream(stream, request, response)
-      else if (pathname === '/api/health') void health(response)
-      else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
-      else replyWithText(response, 404, 'Not found.')
-    })
-    return {
-      close: () => {
-        stream.close()
-        return listener.close()
-      },
-    }
-  } catch (thrown) {
-    stream.close()
-    throw thrown
+  const answer = async ({ pathname, searchParams }: URL, response: ServerResponse) => {
+    if (pathname === '/api/updates')
+      sendJson(response, 200, feed.read(searchParams.get('since') ?? ''))
+    else if (pathname === '/api/explain') await explain(searchParams.get('of') ?? '', response)
+    else replyWithText(response, 404, 'Not found.')
   }
+  const listener = await startHttpServer(options.endpoint, '--ui-listen', (request, response) => {
+    for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
+    response.setTimeout(stalledAfterMs, () => response.destroy())
+    const url = new URL(`http://page${request.url ?? '/'}`)
+    const file = files.get(url.pathname)
+    if (file) sendFile(request, response, file)
+    // The other site could not read the response, but the request would still consume resources.
+    else if (url.pathname.startsWith('/api/') && isCrossSiteRequest(request))
+      sendProblem(response, 403, 'Only the page itself may request this.')
+    else
+      answer(url, response).catch((thrown) => {
+        options.onError(thrown)
+        sendProblem(response, 500, 'The agent could not answer.')
+      })
+  })
+  return { close: () => listener.close().finally(() => feed.close()) }
 }
+
+/** A browser that reads nothing for this long loses its connection. */
+const stalledAfterMs = 30_000
 
 /**
  * Security headers. They allow only same-origin resources, forbid inline code, and use Trusted Types to prevent HTML
@@ -100,79 +98,35 @@ function sendFile(request: IncomingMessage, response: ServerResponse, file: WebP
   response.end(request.method === 'HEAD' ? undefined : body)
 }
 
-function serveEventStream(
-  stream: WebPageEventStream,
-  request: IncomingMessage,
-  response: ServerResponse,
-): void {
-  response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
-  if (request.method === 'HEAD') response.end()
-  else if (stream.isFull)
-    response.end(`event: refused\ndata: ${toPrintableJson({ problem: tooManyViewersMessage })}\n\n`)
-  else stream.addViewer(response)
-}
-
-const tooManyViewersMessage = `${viewersMax} viewers are already connected: close one of them.`
-
-/**
- * How long a cluster health result is cached and shared among viewers. Checking the health is expensive, because it
- * contacts every host.
- */
-const healthCacheMs = 5_000
-
-function createHealthHandler({
-  health,
-  clock,
-}: WebPageOptions): (response: ServerResponse) => Promise<void> {
-  let last: { readonly at: number; readonly result: Promise<object> } | undefined
-  return async (response) => {
-    if (!last || clock.now() - last.at >= healthCacheMs)
-      last = { at: clock.now(), result: health() }
-    await last.result.then(
-      (result) => sendJson(response, 200, result),
-      () => sendJson(response, 503, { problem: 'The agent could not answer.' }),
-    )
-  }
-}
-
+/** Searches take turns, because each starts a process. */
 function createExplainHandler({
-  explainAddress,
-  explainPrefix,
-  onError,
-}: WebPageOptions): (of: string, response: ServerResponse) => Promise<void> {
+  explain,
+}: WebPageOptions): (subject: string, response: ServerResponse) => Promise<void> {
+  const queue = new SerialQueue()
   let pending = 0
-  return async (of, response) => {
-    const address = parseAddress(of)
-    const prefix = address ? undefined : parsePrefix(of)
-    // Respond with status 200, because a typo in the search is not a failure.
-    if (!address && !prefix) return sendJson(response, 200, { problem: invalidSearchMessage })
-    if (pending >= maxConcurrentSearches)
-      return sendJson(response, 503, { problem: tooManyRequestsMessage })
-    pending += 1
-    try {
-      const explained = address ? await explainAddress(address) : prefix && explainPrefix(prefix)
-      sendJson(response, 200, explained ?? {})
-    } catch (thrown) {
-      onError(thrown)
-      sendJson(response, 500, { problem: 'The agent could not answer.' })
-    } finally {
-      pending -= 1
+  return async (subject, response) => {
+    if (pending >= pendingSearchesMax)
+      return sendProblem(response, 503, 'Too many requests at once: try again.')
+    const search = async () => {
+      if (!response.destroyed)
+        sendJson(response, 200, [toPrintableJson(await explain(toPrintable(subject)))])
     }
+    pending += 1
+    await queue.run(search).finally(() => {
+      pending -= 1
+    })
   }
 }
 
-const invalidSearchMessage =
-  'This is not an address, a prefix or a known node. A prefix is written with zero host bits: 172.16.4.0/22.'
-const tooManyRequestsMessage = 'Too many requests at once: try again.'
-/**
- * The maximum number of concurrent searches from the web page. A search can be slow, because it may have to query
- * another node.
- */
-const maxConcurrentSearches = 8
+const pendingSearchesMax = 8
 
-function sendJson(response: ServerResponse, status: number, body: object): void {
+const sendProblem = (response: ServerResponse, status: number, problem: string): void =>
+  sendJson(response, status, [toPrintableJson({ problem })])
+
+function sendJson(response: ServerResponse, status: number, parts: (string | Buffer)[]): void {
   response.writeHead(status, { 'content-type': 'application/json; charset=utf-8' })
-  response.end(toPrintableJson(body))
+  for (const part of parts) response.write(part)
+  response.end()
 }
 
 export interface WebPageAsset {

@@ -3,7 +3,6 @@
  * id to an API message.
  */
 
-import { explainPrefix } from '../../api/explain-node.ts'
 import { toLeaseInfoList } from '../../api/lease-views.ts'
 import { readLinkNames } from '../../api/link-names.ts'
 import {
@@ -16,7 +15,6 @@ import {
 } from '../../api/status-response.ts'
 import { clusterDomain } from '../../core/addresses/dns-names.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
-import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../core/vocabulary/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { LogNoteFormatter } from '../../messages/catalogue.ts'
@@ -38,10 +36,7 @@ interface HostInfo {
   readonly inabilities: readonly api.MissingPrivilegeInfo[]
 }
 
-/**
- * Creates the web page's data source. It builds snapshots of the agent's state, formats log events, and explains
- * prefixes.
- */
+/** Creates the web page's data source, which builds snapshots of the agent's state and formats log events. */
 export async function createWebPageDataSource({
   agentControl: { view },
   listMissingPrivileges,
@@ -71,7 +66,6 @@ export async function createWebPageDataSource({
       const { fields, dropped, ...event } = toEventInfo(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
-    explainPrefix: (prefix: Prefix) => explainPrefix(view(), prefix, host.links),
   }
 }
 

@@ -9,6 +9,7 @@ import { buildPage } from '../../../packaging/page.ts'
 import { toClusterHealthResponse } from '../../../src/api/cluster-health.ts'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
 import { toEventInfo } from '../../../src/api/status-response.ts'
+import { prefixRows } from '../../../src/cli/explain.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-report-store.ts'
 import type { NodeHealth } from '../../../src/core/vocabulary/health.ts'
 import type { LogNote } from '../../../src/core/vocabulary/note.ts'
@@ -17,7 +18,12 @@ import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { messageCatalogue } from '../../all-features.ts'
 import { defaultPool, fakeNodeId, makeClusterView } from '../../cli/cluster-view.ts'
-import { fakeContainerNamesView, parseAddressOrThrow, realClock } from '../../cli/fake-agent.ts'
+import {
+  fakeContainerNamesView,
+  parseAddressOrThrow,
+  parsePrefixOrThrow,
+  realClock,
+} from '../../cli/fake-agent.ts'
 import { launchBrowser } from './browser.ts'
 
 const port = 17_872
@@ -103,8 +109,11 @@ async function withServedPage(view: AgentView, action: () => Promise<void>): Pro
     formatEvent: (noted) => toEventInfo(noted, messageCatalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
-    explainPrefix: (prefix) => explainPrefix(view, prefix, links),
-    explainAddress: async () => ({}),
+    explain: async (prefix) => ({
+      rows: prefixRows(explainPrefix(view, parsePrefixOrThrow(prefix), links)).filter(
+        ([, text]) => text,
+      ),
+    }),
     health: async () => toClusterHealthResponse(view.nodes.map((node) => healthOf(node, view))),
     clock: realClock,
     wallMs: Date.now,
@@ -120,6 +129,8 @@ async function withServedPage(view: AgentView, action: () => Promise<void>): Pro
 async function open(page: Page): Promise<void> {
   await page.goto(`${origin}/#172.16.68.0%2F22`)
   await page.locator('.answer').filter({ hasText: 'claim' }).waitFor()
+  await page.locator('.verdict:not(.unknown)').waitFor()
+  await page.getByText('asking all hosts').waitFor({ state: 'hidden' })
   await page.evaluate('scrollTo(0, 0)')
 }
 

@@ -9,12 +9,13 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { readProto } from '../../../src/api/read-proto.ts'
-import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
+import { serveApi } from '../../../src/api/server.ts'
 import { buildGrpcServiceDefinition } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { createGrpcService } from '../../../src/features/stellar/agent.ts'
 import { defaultNoteFormatter } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
 import {
   failingPeerRpc,
   fakeHostInspector,
@@ -90,7 +91,7 @@ const agentControl: AgentControl = {
 
 function serve(
   tls: Record<'certificate' | 'key' | 'clientCa', string> | undefined,
-): Promise<AgentApiServer> {
+): Promise<ClosableListener> {
   const config = {
     grpcListen: { host: parseAddressOrThrow('127.0.0.1'), port, text: `127.0.0.1:${port}` },
     grpcCertFile: tls?.certificate,

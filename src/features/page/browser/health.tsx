@@ -1,35 +1,18 @@
 /** The health of all hosts, as `starling status --cluster` shows it. */
 
-import { signal } from '@preact/signals'
 import {
   displayStyleForHostState,
   summarizeClusterHealth,
 } from '../../../messages/status/cluster.ts'
-import type { ClusterHealthResponse, HostHealthInfo } from '../../../wire/proto/starling.ts'
+import type { HostHealthInfo } from '../../../wire/proto/starling.ts'
 import { HyperlinkToExplanation } from './lists.tsx'
+import { health, silentSince } from './subscription.ts'
 import { Table, type WebPageTableColumn } from './table.tsx'
-
-/** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
-const refreshMs = 10_000
-
-const health = signal<ClusterHealthResponse | 'asking' | 'failed'>('asking')
-
-export function pollClusterHealth(): void {
-  const refresh = async (): Promise<void> => {
-    if (document.hidden) return
-    health.value = await fetch('api/health', { signal: AbortSignal.timeout(refreshMs) })
-      .then((response) => (response.ok ? response.json() : 'failed'))
-      .catch(() => 'failed')
-  }
-  document.addEventListener('visibilitychange', () => void refresh())
-  setInterval(() => void refresh(), refreshMs)
-  void refresh()
-}
 
 export function HealthSection() {
   const { value } = health
-  const isKnown = typeof value === 'object'
-  const pending = value === 'asking' ? 'asking all hosts …' : 'unknown: the agent does not answer'
+  const isKnown = value !== null && !silentSince.value
+  const pending = silentSince.value ? 'unknown: the agent does not answer' : 'asking all hosts …'
   return (
     <section aria-labelledby="health">
       <div class="head">
@@ -63,7 +46,7 @@ const columns: readonly WebPageTableColumn<HostHealthInfo>[] = [
       return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{label}</span>
     },
   },
-  { title: 'Version', class: 'wide', cell: ({ software }) => software },
+  { title: 'Version', cell: ({ software }) => software },
   { title: 'Problems', cell: (host) => <Problems host={host} /> },
 ]
 

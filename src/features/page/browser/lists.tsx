@@ -138,10 +138,10 @@ const nodeColumns: readonly WebPageTableColumn<PeerInfo>[] = [
   { title: 'Path', cell: (peer) => <Paths peer={peer} /> },
   {
     title: 'Subnet',
-    class: 'mono wide',
+    class: 'mono',
     cell: ({ subnets }) => subnets.map((each) => <HyperlinkToExplanation key={each} of={each} />),
   },
-  { title: 'Version', class: 'wide', cell: ({ software }) => software },
+  { title: 'Version', cell: ({ software }) => software },
 ]
 
 function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerInfo }) {
@@ -156,7 +156,7 @@ function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerInfo }) {
   ))
 }
 
-export function PeerStateLabel({ peer }: { readonly peer: PeerInfo }) {
+function PeerStateLabel({ peer }: { readonly peer: PeerInfo }) {
   const tone =
     peer.self || peer.liveness === 'alive'
       ? peer.digest === 'different'
@@ -228,7 +228,7 @@ const routeColumns: readonly WebPageTableColumn<RouteInfo>[] = [
   ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
   { title: 'Kernel (FIB)', class: 'mono', cell: formatKernelRouteCell },
-  { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
+  { title: 'Path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
   {
     title: 'State',
     cell: ({ state, reason, mend: fix }) => (
@@ -346,11 +346,10 @@ const leaseColumns: readonly WebPageTableColumn<LeaseInfo>[] = [
     cell: ({ address }) => <HyperlinkToExplanation of={address} />,
   },
   { title: 'Holder', cell: formatLeaseHolder },
-  { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
+  { title: 'Interface', cell: (lease) => lease.interface },
   { title: 'Since', cell: ({ since }) => formatLocalTime(since) },
   {
     title: 'Standing',
-    class: 'wide',
     cell: ({ standing, lostTo }) => (standing === 'lost' ? `lost to ${lostTo}` : standing),
   },
 ]
@@ -411,5 +410,5 @@ const claimColumns: readonly WebPageTableColumn<ClaimOnPoolMap>[] = [
     title: 'Since',
     cell: ({ confirmedAt }) => (confirmedAt === '' ? '–' : formatLocalTime(confirmedAt)),
   },
-  { title: 'Fence', class: 'wide', cell: ({ fence }) => fence },
+  { title: 'Fence', cell: ({ fence }) => fence },
 ]

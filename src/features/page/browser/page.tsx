@@ -7,23 +7,30 @@ import { effect } from '@preact/signals'
 import { render } from 'preact'
 import { formatDuration } from '../../../messages/status/format.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../../../messages/status/problems.ts'
-import { type StatusSummary, summarizeStatus } from '../../../messages/status/summary.ts'
 import type { WebPageStatus } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { Explanation, SearchForm } from './explanation.tsx'
 import { watchUrlFragment } from './explanation-state.ts'
 import { formatCount, formatLocalTime, formatWithThousandsSeparators } from './format.ts'
-import { HealthSection, pollClusterHealth } from './health.tsx'
+import { HealthSection } from './health.tsx'
 import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { ServicesSection } from './services.tsx'
-import { agentWallClock, shownAgentStatus, streamState, subscribeToAgent } from './subscription.ts'
+import type { Verdict } from './steady-verdict.ts'
+import {
+  agentWallClock,
+  shownAgentStatus,
+  silentSince,
+  subscribeToAgent,
+  verdict,
+} from './subscription.ts'
 
 const problemsMax = 50
-const toneSymbols: Readonly<Record<StatusSummary['tone'], string>> = {
+const toneSymbols: Readonly<Record<Verdict['tone'], string>> = {
   good: '✓',
   warn: '!',
   bad: '✕',
+  unknown: '?',
 }
 
 function Page() {
@@ -60,13 +67,10 @@ function skipToMap(): void {
 }
 
 function ConnectionNotice() {
-  const { value } = streamState
-  const text =
-    value.state === 'lost'
-      ? `No word from the agent since ${formatLocalTime(value.at)}: the page shows the state at that time, and keeps trying.`
-      : value.state === 'refused'
-        ? value.problem
-        : ''
+  const { value } = silentSince
+  const text = value
+    ? `No word from the agent since ${formatLocalTime(value)}: the page shows the state at that time, and keeps trying.`
+    : ''
   return (
     <p role="status" class={text === '' ? 'unseen' : 'lost'}>
       {text}
@@ -115,7 +119,7 @@ function PageSections({ head: known }: { readonly head: WebPageStatus }) {
 }
 
 function OverallStatus({ head: known }: { readonly head: WebPageStatus }) {
-  const { tone, label, text } = summarizeStatus(known)
+  const { tone, label, text } = verdict.value
   const problems = nestProblemsUnderCauses(known.problems, problemsMax)
   const more = known.problemsTotal - problems.length
   return (
@@ -185,12 +189,11 @@ function Footer({ head: known }: { readonly head: WebPageStatus }) {
 
 effect(() => {
   const known = shownAgentStatus.value
-  if (known) document.title = `${toneSymbols[summarizeStatus(known).tone]} ${known.name} · starling`
+  if (known) document.title = `${toneSymbols[verdict.value.tone]} ${known.name} · starling`
 })
 effect(() => {
-  document.body.classList.toggle('stale', streamState.value.state === 'lost')
+  document.body.classList.toggle('stale', silentSince.value !== undefined)
 })
 render(<Page />, document.body)
-subscribeToAgent()
+void subscribeToAgent()
 watchUrlFragment()
-pollClusterHealth()

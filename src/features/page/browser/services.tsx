@@ -55,7 +55,6 @@ const columns: readonly WebPageTableColumn<ServiceRow>[] = [
   { title: 'Ready', cell: (row) => `${countReadyContainers(row)} of ${row.containers.length}` },
   {
     title: 'LAN',
-    class: 'wide',
     cell: ({ lan }) =>
       lan
         .map(({ address, holders }) => `${address} on ${holders.join(' and ') || 'no host'}`)

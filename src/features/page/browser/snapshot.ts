@@ -1,5 +1,6 @@
 /** Applies messages from the agent to the page's copy of the snapshot. */
 
+import type { ClusterHealthResponse } from '../../../wire/proto/starling.ts'
 import type { WebPageLogEvent, WebPageStatus, WebPageTables } from '../messages.ts'
 
 export interface ClientSnapshot {
@@ -26,9 +27,19 @@ export interface SnapshotChange {
 
 type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
 
-export interface EventBatch {
-  readonly events: readonly WebPageLogEvent[]
-  readonly missed: number
+export interface WebPageUpdates {
+  /** Names the state after these updates, for the next request. */
+  readonly version: string
+  readonly nowMs: number
+  /** True if the updates replace all that the page has. */
+  readonly isWhole: boolean
+  readonly updates: readonly {
+    readonly change: SnapshotChange
+    readonly events: readonly WebPageLogEvent[]
+    readonly missed: number
+    /** Null if the hosts have not answered yet, or cannot be asked. Absent if it is unchanged. */
+    readonly health?: ClusterHealthResponse | null
+  }[]
 }
 
 export const emptySnapshot: ClientSnapshot = {

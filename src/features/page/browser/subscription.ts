@@ -1,15 +1,16 @@
-/** Receives the agent's event stream, and maintains the page's copy of the agent's state and the connection status. */
+/** Polls the agent, and maintains the page's copy of its state. */
 
-import { computed, signal } from '@preact/signals'
+import { batch, computed, signal } from '@preact/signals'
+import type { ClusterHealthResponse } from '../../../wire/proto/starling.ts'
 import type { WebPageLogEvent } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
   applySnapshotChange,
   type ClientSnapshot,
-  type EventBatch,
   emptySnapshot,
-  type SnapshotChange,
+  type WebPageUpdates,
 } from './snapshot.ts'
+import { judge, SteadyVerdict, unknownVerdict } from './steady-verdict.ts'
 
 export const shownSnapshot = signal<ClientSnapshot>(emptySnapshot)
 /** Each part of the snapshot has its own signal, so that a change re-renders only the components that use that part. */
@@ -25,13 +26,10 @@ export const formerSubnetHolders = computed(() => shownSnapshot.value.formerHold
 const poolsText = computed(() => JSON.stringify(shownAgentStatus.value?.pools ?? []))
 export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMapLayout[])
 
-export type StreamState =
-  | { readonly state: 'connecting' }
-  | { readonly state: 'live' }
-  /** `at`: when the agent's last message arrived. */
-  | { readonly state: 'lost'; readonly at: number }
-  | { readonly state: 'refused'; readonly problem: string }
-export const streamState = signal<StreamState>({ state: 'connecting' })
+export const health = signal<ClusterHealthResponse | null>(null)
+export const verdict = signal(unknownVerdict('waiting for the agent'))
+/** When the agent last answered. Undefined while it does. */
+export const silentSince = signal<number | undefined>(undefined)
 
 export interface NumberedLogEvent extends WebPageLogEvent {
   readonly number: number
@@ -42,83 +40,61 @@ export const events = signal<readonly NumberedLogEvent[]>([])
 export const missedEventCount = signal(0)
 
 /**
- * The current time on the agent's clock, updated every few seconds. The page uses it instead of the browser's clock to
+ * The current time on the agent's clock, updated every second. The page uses it instead of the browser's clock to
  * compute durations such as uptime.
  */
 export const agentWallClock = signal(Date.now())
 
-let agentClockOffsetMs = 0
-let lastMessageAt = Date.now()
+const pollMs = 1_000
+/** With the pause before it, the page notices a silent agent within five seconds. */
+const silentAfterMs = 3_000
+/** A large cluster's state may take long on a slow link. */
+const abandonAfterMs = 30_000
+const eventsMax = 500
+
+let steadyVerdict = new SteadyVerdict()
 let lastEventNumber = 0
 
-export function subscribeToAgent(): void {
-  connect()
-  setInterval(() => {
-    agentWallClock.value = Date.now() + agentClockOffsetMs
-  }, 5_000)
+export async function subscribeToAgent(): Promise<never> {
+  let version = ''
+  let answeredAt = Date.now()
+  const handleSilence = (): void => {
+    silentSince.value = answeredAt
+    steadyVerdict = new SteadyVerdict()
+    verdict.value = unknownVerdict('the agent does not answer')
+  }
+  for (;;) {
+    const watchdog = setTimeout(handleSilence, silentAfterMs)
+    const signal = AbortSignal.timeout(abandonAfterMs)
+    const answer: WebPageUpdates | undefined = await fetch(`api/updates?since=${version}`, {
+      signal,
+    })
+      .then((response) => (response.ok ? response.json() : undefined))
+      .catch(() => undefined)
+    clearTimeout(watchdog)
+    if (answer) {
+      version = answer.version
+      answeredAt = Date.now()
+      batch(() => apply(answer))
+    } else handleSilence()
+    await new Promise((resolve) => setTimeout(resolve, pollMs))
+  }
 }
 
-function connect(): void {
-  const source = new EventSource('api/watch')
-  let isClosed = false
-  // Reconnect manually: EventSource does not retry after an error status, and never detects a stalled connection.
-  const reconnectAfter = (afterMs: number): void => {
-    if (isClosed) return
-    isClosed = true
-    source.close()
-    clearInterval(watchdog)
-    setTimeout(connect, afterMs)
-  }
-  const handleConnectionLost = (): void => {
-    if (streamState.value.state !== 'refused')
-      streamState.value = { state: 'lost', at: lastMessageAt }
-    reconnectAfter(retryMs)
-  }
-  const begunAt = Date.now()
-  const watchdog = setInterval(() => {
-    if (Date.now() - Math.max(lastMessageAt, begunAt) > idleTimeoutMs) handleConnectionLost()
-  }, 5_000)
-  source.addEventListener('error', handleConnectionLost)
-  source.addEventListener('refused', ({ data }: MessageEvent<string>) => {
-    const { problem } = JSON.parse(data) as { problem: string }
-    streamState.value = { state: 'refused', problem }
-    reconnectAfter(retryAfterRefusalMs)
-  })
-  const on = <T>(name: string, handle: (data: T) => void): void => {
-    source.addEventListener(name, ({ data }: MessageEvent<string>) => {
-      lastMessageAt = Date.now()
-      handle(JSON.parse(data) as T)
-    })
-  }
-  on<{ nowMs: number }>('beat', ({ nowMs }) => {
-    agentClockOffsetMs = nowMs - Date.now()
-    agentWallClock.value = nowMs
-  })
-  on<SnapshotChange>('snapshot', (all) => {
-    shownSnapshot.value = {
-      ...applySnapshotChange(emptySnapshot, all),
-      formerHolders: formerSubnetHolders.value,
-    }
-    streamState.value = { state: 'live' }
-    // Clear the log events. The agent resends the recent ones after each full snapshot, so they would otherwise appear
-    // twice.
+function apply({ nowMs, isWhole, updates }: WebPageUpdates): void {
+  silentSince.value = undefined
+  agentWallClock.value = nowMs
+  if (isWhole) {
+    shownSnapshot.value = { ...emptySnapshot, formerHolders: formerSubnetHolders.value }
     events.value = []
-  })
-  on<SnapshotChange>('change', (change) => {
-    shownSnapshot.value = applySnapshotChange(shownSnapshot.value, change)
-  })
-  on<EventBatch>('events', (data) => {
-    const more = data.events.map((event) => {
-      lastEventNumber += 1
-      return { ...event, number: lastEventNumber }
-    })
-    events.value = [...events.value, ...more].slice(-eventsMax)
-    missedEventCount.value += data.missed
-  })
+  }
+  for (const update of updates) {
+    shownSnapshot.value = applySnapshotChange(shownSnapshot.value, update.change)
+    const more = update.events.map((event) => ({ ...event, number: ++lastEventNumber }))
+    if (more.length > 0) events.value = [...events.value, ...more].slice(-eventsMax)
+    missedEventCount.value += update.missed
+    if (update.health !== undefined) health.value = update.health
+  }
+  const status = shownAgentStatus.value
+  if (status) verdict.value = steadyVerdict.next(judge(status, health.value), nowMs)
 }
-
-const retryMs = 2_000
-const retryAfterRefusalMs = 10_000
-/** The connection counts as lost after this long without a message. The agent sends a heartbeat every 15 s. */
-const idleTimeoutMs = 40_000
-const eventsMax = 500

@@ -7,7 +7,7 @@ import { formatWithThousandsSeparators } from './format.ts'
 export interface WebPageTableColumn<R> {
   readonly title: string
   readonly cell: (row: R) => ComponentChildren
-  /** CSS classes: `mono` for addresses and similar values, `wide` to hide the column on narrow screens. */
+  /** A CSS class: `mono` for addresses and similar values, or `name`. */
   readonly class?: string
 }
 
@@ -58,8 +58,8 @@ export function Table<R>({
             {visible.map((row) => (
               <tr key={keyOf(row)}>
                 {columns.map(({ title, cell, class: name }) => (
-                  <td key={title} class={name}>
-                    {cell(row)}
+                  <td key={title} class={name} data-title={title}>
+                    <div>{cell(row)}</div>
                   </td>
                 ))}
               </tr>

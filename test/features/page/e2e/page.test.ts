@@ -4,6 +4,8 @@
  */
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
@@ -13,6 +15,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { hilbertPointAt } from '../../../../src/features/page/browser/hilbert.ts'
 import {
   addressesLeasedTo,
+  runShellCommand,
   startHosts,
   subnetOf,
   until,
@@ -61,18 +64,64 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         assert.equal(exitCode, 0, stderr)
         const [address = ''] = await addressesLeasedTo(h2, 'web-1')
         await search(page, address)
-        await page.getByText(`${address} is held by web-1`).waitFor()
+        await page.getByText(new RegExp(`${address} +is held by .*web-1`)).waitFor()
         assert.match(page.url(), new RegExp(`#${address}$`))
       })
 
-      await t.test('a prefix, a node and unknown input are explained as well', async () => {
+      await t.test('prefixes, a node and unknown input get the answer of the command', async () => {
         const half = String(subnets[1]).replace('/22', '/23')
-        await search(page, half)
-        await page.getByText(`${half} lies in ${subnets[1]}, claimed by h2`).waitFor()
+        for (const subject of [half, '172.16.0.0/20', '172.16.0.1/22', '<b>nonsense</b>'])
+          await assertSameAnswer(page, h1, subject)
+        await search(page, '--help')
+        await page.getByText('no node is named --help').waitFor()
         await search(page, 'h3')
-        await page.getByText(`h3 is alive and has ${subnets[2]}.`).waitFor()
-        await search(page, '<b>nonsense</b>')
-        await page.getByText('This is not an address, a prefix or a known node.').waitFor()
+        await page.locator('.answer').getByText(`${subnets[2]} of h3`).waitFor()
+      })
+
+      await t.test("another host's problem changes the headline", async () => {
+        const route = `${subnets[2]} via 10.0.1.99`
+        await runShellCommand(h2, `ip route prepend ${route}`)
+        await page.locator('.verdict').getByText('Not all well').waitFor()
+        assert.doesNotMatch(await page.title(), /✓/)
+        await runShellCommand(h2, `ip route del ${route}`)
+        await page.locator('.verdict.good').waitFor()
+      })
+
+      await t.test('the page works in seven tabs', async () => {
+        const tabs = await Promise.all(Array.from({ length: 6 }, () => context.newPage()))
+        for (const tab of tabs) await tab.goto(`${origin}/`)
+        for (const tab of tabs) await tab.getByText('all 3 hosts are well').waitFor()
+        await assertSameAnswer(page, h1, String(subnets[2]))
+        for (const tab of tabs) await tab.close()
+      })
+
+      await t.test('a frozen agent or a stalled tunnel makes the verdict unknown', async () => {
+        using tunnel = await startTunnel(forward.port)
+        const tab = await (
+          await browser.newContext({ viewport: { width: 900, height: 400 } })
+        ).newPage()
+        await tab.goto(`http://127.0.0.1:${tunnel.port}/`)
+        for (const [stall, resume] of [
+          [tunnel.stall, tunnel.resume],
+          [
+            () => process.kill(Number(h1.agentPid), 'SIGSTOP'),
+            () => process.kill(Number(h1.agentPid), 'SIGCONT'),
+          ],
+        ] as const) {
+          await tab.locator('.verdict.good').waitFor()
+          await tab.evaluate('scrollTo(0, document.body.scrollHeight)')
+          stall()
+          try {
+            await tab.locator('.verdict.unknown').waitFor()
+            assert.match(await tab.title(), /^\? h1/)
+            const box = await tab.getByText('No word from the agent since').boundingBox()
+            assert.ok(box && box.y >= 0 && box.y < 400, 'the notice is in view')
+          } finally {
+            resume()
+          }
+        }
+        await tab.locator('.verdict.good').waitFor()
+        await tab.close()
       })
 
       await t.test('the map can be used by keyboard and with a screen reader', async () => {
@@ -90,7 +139,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         for (const side of ['x', 'y', 'width'] as const)
           assert.ok(Math.abs(cursor[side] - cell[side]) < 1, `${side} of the cursor`)
         await page.keyboard.press('Enter')
-        await page.getByText(`${subnets[1]} is claimed by h2, confirmed.`).waitFor()
+        await page.locator('.answer').getByText(`${subnets[1]} of h2, confirmed`).waitFor()
       })
 
       await t.test('a killed host turns red, and a text says so', async () => {
@@ -103,8 +152,11 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await page.getByText('host h3 does not answer').first().waitFor()
         await page.getByRole('cell', { name: /^host down/ }).waitFor()
         await search(page, 'h3')
-        await page.getByText('h3 is host down').waitFor()
-        await page.getByText('Converged, with problems').waitFor()
+        await page
+          .locator('.answer')
+          .getByText(/^host down/)
+          .waitFor()
+        await page.locator('.verdict').getByText('Not all well').waitFor()
         await page.getByRole('row', { name: /^h3 unknown / }).waitFor()
       })
 
@@ -120,9 +172,13 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await page.setViewportSize({ width: 390, height: 844 })
         const width = () => page.evaluate('document.documentElement.scrollWidth')
         await until('the page is as wide as the phone', async () => (await width()) === 390)
+        const clipped = `[...document.querySelectorAll('.scroll, td, td > div')].filter((each) => each.scrollWidth > each.clientWidth + 1).length`
+        assert.equal(await page.evaluate(clipped), 0)
+        const nodes = page.getByRole('group', { name: 'Nodes' })
+        await nodes.getByRole('link', { name: String(subnets[1]) }).waitFor()
         await page.evaluate('scrollTo(0, 0)')
         await search(page, 'h2')
-        const answer = page.getByText('h2 is alive')
+        const answer = page.locator('.answer').getByText(/^h2 +12D3/)
         await until(
           'the answer is in view',
           async () => ((await answer.boundingBox())?.y ?? 844) < 844,
@@ -152,6 +208,11 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
           const { leases } = await h1.callApi('AllocateLease', { id: name, name })
           await names.getByRole('row', { name: `${name} ${leases[0]?.address} h1` }).waitFor()
         }
+        await search(page, 'db')
+        await page
+          .locator('.answer')
+          .getByText(/^db has 172/)
+          .waitFor()
         await names.getByRole('searchbox').fill('cac')
         await names.getByRole('cell', { name: 'db', exact: true }).waitFor({ state: 'hidden' })
         await names.getByRole('cell', { name: 'cache' }).waitFor()
@@ -171,6 +232,49 @@ async function search(page: Page, of: string): Promise<void> {
   const field = page.getByRole('searchbox', { name: 'Explain' })
   await field.fill(of)
   await field.press('Enter')
+}
+
+async function assertSameAnswer(page: Page, host: LabHost, subject: string): Promise<void> {
+  const { stdout, stderr } = await host.cli('explain', subject)
+  const squeeze = (text: string) => text.replace(/^starling: |\s/g, '')
+  await search(page, subject)
+  await page.getByRole('heading', { name: subject }).waitFor()
+  await page.getByText(/^as of /).waitFor()
+  assert.equal(squeeze(`${await page.locator('.answer').textContent()}`), squeeze(stdout + stderr))
+}
+
+/** Stands for `ssh -L` on a link that stops: the connections stay open, and nothing passes. */
+async function startTunnel(to: number) {
+  const sockets: Socket[] = []
+  let isStalled = false
+  const server = createServer((near) => {
+    const far = connect(to, '127.0.0.1')
+    for (const [from, onto] of [
+      [near, far],
+      [far, near],
+    ] as const) {
+      from
+        .on('data', (chunk) => onto.write(chunk))
+        .on('close', () => onto.destroy())
+        .on('error', () => onto.destroy())
+      if (isStalled) from.pause()
+      sockets.push(from)
+    }
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const setStalled = (value: boolean) => () => {
+    isStalled = value
+    for (const socket of sockets) socket[value ? 'pause' : 'resume']()
+  }
+  return {
+    port: (server.address() as AddressInfo).port,
+    stall: setStalled(true),
+    resume: setStalled(false),
+    [Symbol.dispose]() {
+      server.close()
+      for (const socket of sockets) socket.destroy()
+    },
+  }
 }
 
 async function legend(page: Page, state: string, count: number): Promise<void> {
