@@ -26,9 +26,12 @@ export function createConvergenceWaiter(agentControl: AgentControl, clock: Clock
       }
       const tick = (): void => {
         tickAt = Number.POSITIVE_INFINITY
+        const startedAt = clock.now()
         if (agentControl.view().convergence.converged || clock.now() >= endsAt) return finish()
+        // The last write to the kernel causes no event, so ask as often as a twentieth of the time allows.
+        const affordableMs = Math.max(recheckDelayMs, 20 * (clock.now() - startedAt))
         compareDigests()
-        scheduleTick(digestComparisonIntervalMs)
+        scheduleTick(Math.min(affordableMs, digestComparisonIntervalMs))
       }
       const finish = (): void => {
         cancelTick()

@@ -41,6 +41,8 @@ export interface CommonOptions {
   readonly socket: string
   readonly json?: true
   readonly features: CliFeatures
+  /** Takes the result or the failure in place of the console, for a command that runs within another. */
+  readonly output?: Pick<Console, 'log' | 'error'>
 }
 
 /** Looks for `--json` in the raw command-line arguments. Used by commands that parse their flags themselves. */
@@ -112,11 +114,11 @@ export const fetchStatus = (agent: ApiClient): Promise<RpcMethods['Status'][1]> 
   agent.call('Status', { wait: false, timeoutMs: 0 }, queryTimeoutMs)
 
 export function reportFailure(
-  options: Pick<CommonOptions, 'json'>,
+  { json, output = console }: Pick<CommonOptions, 'json' | 'output'>,
   code: FailureCode,
   message: string,
 ): number {
-  if (options.json)
+  if (json)
     printJson({
       error: {
         /** Stable name of the failure. */
@@ -125,19 +127,19 @@ export function reportFailure(
         message,
       },
     })
-  console.error(`starling: ${toPrintable(message)}`)
+  output.error(`starling: ${toPrintable(message)}`)
   if (code === 'unreachable') return exitCode.unreachable
   return code === 'usage' ? exitCode.usage : exitCode.failed
 }
 
 /** Prints a command's result: as JSON with `--json`, and otherwise using `text`. Returns the exit code for success. */
 export function printResult<Answer>(
-  { json }: Pick<CommonOptions, 'json'>,
+  { json, output = console }: Pick<CommonOptions, 'json' | 'output'>,
   answer: Answer,
   text: string | ((answer: Answer) => string),
 ): number {
   if (json) printJson(answer)
-  else console.log(typeof text === 'string' ? text : text(answer))
+  else output.log(typeof text === 'string' ? text : text(answer))
   return exitCode.success
 }
 
@@ -151,4 +153,4 @@ export const printJson = (value: unknown): void => console.log(JSON.stringify(va
 export const queryTimeoutMs = 5_000
 export const mutatingCallTimeoutMs = 20_000
 /** Interval between attempts to reach an agent. */
-const retryIntervalMs = 100
+const retryIntervalMs = 50

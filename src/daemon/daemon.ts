@@ -1,6 +1,7 @@
 /** The daemon: creates the adapters, connects them with the core, and stops them. */
 
 import { randomBytes } from 'node:crypto'
+import { rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { explainMissingIpv6 } from '../adapters/doctor/ipv6.ts'
@@ -38,6 +39,7 @@ import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
 import { stringifySetting } from '../config/config.ts'
 import { poolsWithUndersizedSubnets } from '../config/derived.ts'
 import { listFirewallNeeds } from '../config/firewall-needs.ts'
+import { founderMarkerOf } from '../config/founder-marker.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent/agent.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
@@ -136,6 +138,10 @@ export async function runAgent(
       leases,
       snapshot,
       bootId: await readBootId(),
+      isFounder: await rm(founderMarkerOf(config.socket)).then(
+        () => isNew,
+        () => false,
+      ),
       features,
       log,
     }).run(stop)
@@ -297,7 +303,6 @@ class Daemon {
       bootId,
       settings,
       effects: this.#featureEffects,
-      explain: api.explain,
       ownTables: features.ownTables,
       metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
       deliver: this.#deliver,

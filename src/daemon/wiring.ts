@@ -31,6 +31,7 @@ export interface CoreDeps {
   readonly admission: AdmissionConfig
   readonly snapshot: StoredState
   readonly bootId: string
+  readonly isFounder?: boolean
   readonly features: LoadedFeatures
 }
 
@@ -103,6 +104,7 @@ export function buildAgentConfig(deps: CoreDeps): AgentConfig {
     ...config,
     admission,
     bootId,
+    isFounder: deps.isFounder === true,
     wallOffsetMs: wallClockOffsetMs,
     self: keys.id,
     software: version,

@@ -62,7 +62,9 @@ export class HostChanges {
       if (name === 'firewall') await adviseOnFirewall(host)
     }
     const undoUnwanted = async (name: keyof typeof areas) => {
-      const made = await areas[name].findMade(host, await this.journal.list(name))
+      const recorded = await this.journal.list(name)
+      // Finding the agent's other traces takes a reading of the firewall, and a running agent wants them all.
+      const made = name === 'agent' ? recorded : await areas[name].findMade(host, recorded)
       const unwanted = await areas[name].selectUnwanted(host, made)
       await this.undo(unwanted, host)
       // A wider rule may have hidden the need for a narrower one.

@@ -5,9 +5,11 @@
 
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
+import { SerialQueue } from '../../ports/serial-queue.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { ContainerRuntime, RuntimeSetupPlan } from '../runtime.ts'
-import { exitCode } from '../session.ts'
+import { type CommonOptions, exitCode } from '../session.ts'
 import type { StepWork } from '../step-reporter.ts'
 import type { Host } from './area.ts'
 import type { Journal } from './journal.ts'
@@ -19,20 +21,31 @@ export async function findRuntimes(
   features: CliFeatures,
   plan: 'planSetup' | 'planUpdate',
 ): Promise<DetectedRuntime[]> {
-  const found: DetectedRuntime[] = []
-  for (const runtime of config.bridge === '' ? [] : await loadContainerRuntimes(features)) {
-    const setupPlan = await runtime[plan]?.(config)
-    if (setupPlan) found.push({ ...setupPlan, runtime })
-  }
-  return found
+  const runtimes = config.bridge === '' ? [] : await loadContainerRuntimes(features)
+  const plans = await Promise.all(runtimes.map((runtime) => runtime[plan]?.(config)))
+  return runtimes.flatMap((runtime, at) => (plans[at] ? { ...plans[at], runtime } : []))
 }
 
 /** Runs each runtime's set-up command and reports the result. Returns the exit code. */
 export async function setUpContainerRuntimes(
   runtimes: readonly DetectedRuntime[],
-  { loaded, steps }: Host,
+  { loaded, steps, features }: Host,
   journal: Journal,
 ): Promise<number> {
+  const commands = runtimes.filter((each) => 'command' in each)
+  for (const { entries, area = 'plugins' } of commands)
+    if (entries) await journal.record(area, entries)
+  // The commands of one area take turns, because podman's network may need the CNI plugin.
+  const { socket } = loaded.config
+  const queue = new SerialQueue()
+  const results = new Map(
+    (steps.isDryRun ? [] : commands).map(({ runtime, command, run, area = 'plugins' }) => [
+      runtime,
+      queue.runFor(area, () =>
+        run ? runHere(run, { socket, features }) : runChild(command, socket),
+      ),
+    ]),
+  )
   let code: number = exitCode.success
   for (const { runtime, ...plan } of runtimes) {
     if ('skipped' in plan) {
@@ -40,34 +53,45 @@ export async function setUpContainerRuntimes(
       continue
     }
     const run: StepWork = async (reportAs) => {
-      const { isDone, text } = await runSubcommand(plan.command, loaded.config)
-      reportAs(isDone ? text : `failed: ${text}`)
+      const { isDone, text } = (await results.get(runtime)) ?? {}
+      reportAs(isDone ? `${text}` : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }
-    if (plan.entries) await journal.record(plan.area ?? 'plugins', plan.entries)
     await steps.perform(runtime.name, ['run', `starling ${plan.command.join(' ')}`], run)
   }
   return code
 }
 
-/**
- * Runs a starling subcommand. Resolves with its output joined into one line, without the purely informational lines.
- */
-function runSubcommand(
-  command: readonly string[],
-  { socket }: Config,
-): Promise<{ isDone: boolean; text: string }> {
-  const words = [process.argv[1] ?? '', ...command, '--socket', socket]
-  return new Promise((resolve) => {
-    execFile(process.execPath, words, (error, stdout, stderr) => {
-      const lines = `${stdout}${stderr}`
-        .replace(/^starling: /gm, '')
-        .trim()
-        .split('\n')
-      resolve({
-        isDone: error === null,
-        text: lines.filter((line) => !/^CNI \d| at CHECK/.test(line)).join('; '),
-      })
-    })
-  })
+interface Outcome {
+  readonly isDone: boolean
+  readonly text: string
 }
+
+async function runHere(
+  run: (options: CommonOptions) => Promise<number>,
+  options: CommonOptions,
+): Promise<Outcome> {
+  const lines: string[] = []
+  const add = (line: string) => void lines.push(line)
+  const code = await run({ ...options, output: { log: add, error: add } }).catch((thrown) =>
+    add(errorMessageOf(thrown)),
+  )
+  return { isDone: code === exitCode.success, text: toOneLine(lines.join('\n')) }
+}
+
+const runChild = (command: readonly string[], socket: string): Promise<Outcome> =>
+  new Promise((resolve) => {
+    const words = [process.argv[1] ?? '', ...command, '--socket', socket]
+    execFile(process.execPath, words, (error, stdout, stderr) =>
+      resolve({ isDone: error === null, text: toOneLine(`${stdout}${stderr}`) }),
+    )
+  })
+
+/** Leaves out the purely informational lines. */
+const toOneLine = (output: string): string =>
+  output
+    .replace(/^starling: /gm, '')
+    .trim()
+    .split('\n')
+    .filter((line) => !/^CNI \d| at CHECK/.test(line))
+    .join('; ')

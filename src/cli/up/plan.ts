@@ -66,6 +66,8 @@ export interface UpCommandPlan extends ServicePlan {
    * its existing settings.
    */
   readonly filesToCreate: ReadonlyMap<string, string>
+  /** True if this command makes the cluster's key. */
+  readonly makesKey?: boolean
   /** Set if the host has missed rotations of the key, and takes the invitation's key. `config` has that key already. */
   readonly newerKey?: KeyHistory & { readonly file: string }
 }
@@ -270,6 +272,7 @@ function planNewSettings(
     warnings: [...loaded.warnings, ...warnings],
     path,
     filesToCreate,
+    makesKey: !hasRun && seeds.length === 0 && !clusterKey && !admitAnyone && !leftoverKeyConfig,
   }
 }
 

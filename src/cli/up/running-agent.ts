@@ -93,7 +93,7 @@ function pollStatusUntil(isDone: (status: StatusResponse) => boolean) {
   ): Promise<StatusResponse> => {
     const protos = await loadFeatureProtos(features)
     const until = performance.now() + timeoutMs
-    for (; ; await sleep(200)) {
+    for (; ; await sleep(50)) {
       const status = await withApiClient(socket, fetchStatus, protos)
       const hasTimedOut = performance.now() >= until
       if (!(status instanceof ApiError) && (hasTimedOut || isDone(status))) return status

@@ -368,7 +368,11 @@ export class SubnetClaimant {
     const { now, config } = this.#context
     const { settleMs } = config.timing
     const confirmAtLatest = now + settleMs * settleMultiplierMax
-    this.#claims.set(claim.prefix.family, { claim, confirmAt: now + settleMs, confirmAtLatest })
+    const isAlone = config.isFounder && !this.#deps.cluster.records.knowsOtherThan(config.self)
+    const wait = isAlone
+      ? { confirmAt: now, isSeenAndUnopposed: true as const }
+      : { confirmAt: now + settleMs }
+    this.#claims.set(claim.prefix.family, { claim, confirmAtLatest, ...wait })
   }
 
   /**

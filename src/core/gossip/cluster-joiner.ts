@@ -91,6 +91,7 @@ export class ClusterJoiner {
       self,
       hasSeeds,
       isDiscoveryEnabled,
+      isFounder,
       hasInventory = false,
       timing,
     } = this.#context.config
@@ -99,7 +100,7 @@ export class ClusterJoiner {
       .some(({ origin }) => origin !== self)
     this.#joinsThroughInventory = hasInventory && !this.#deps.records.record(self)
     if (hasSeeds || this.#joinsThroughInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
-    else if (isDiscoveryEnabled) this.#joinTimer.dueIn(timing.discoveryMs)
+    else if (isDiscoveryEnabled && !isFounder) this.#joinTimer.dueIn(timing.discoveryMs)
     else this.completeInitialSync('no-seeds')
     if (this.#joinsThroughInventory) this.#completeSyncIfFirstNode()
   }

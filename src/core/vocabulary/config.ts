@@ -68,6 +68,8 @@ export interface CoreConfig {
   /** True if this node has seeds (nodes to join through), either configured or remembered from an earlier run. */
   readonly hasSeeds: boolean
   readonly isDiscoveryEnabled?: boolean
+  /** True if no other host has the cluster's key yet, so that there is neither a peer nor a rival to wait for. */
+  readonly isFounder?: boolean
   /** The nftables tables of all features, whether enabled or not. */
   readonly featureTables?: readonly NftTableDefinition[]
   /** The traffic that the host's firewall must admit. */

@@ -26,6 +26,14 @@ describe('an agent that looks for others on its LAN', () => {
     assert.deepEqual(host.agent.view().problems, [])
   })
 
+  it('confirms a subnet at once if its key has just been made', () => {
+    const cluster = new TestCluster()
+    const host = cluster.addHost(a, { isDiscoveryEnabled: true, isFounder: true }).start()
+    cluster.advance(10)
+    assert.deepEqual(host.claims, ['172.16.0.0/22'])
+    assert.equal(host.notes('claim-confirmed').length, 1)
+  })
+
   it('dials every agent that it hears at once, and waits no longer than for a seed', () => {
     const cluster = new TestCluster()
     const host = cluster.addHost(a, { isDiscoveryEnabled: true }).start()

@@ -78,7 +78,7 @@ async function createNetworkIfMissing(
   options: DockerOptions,
 ): Promise<number> {
   const { name } = wanted
-  if (await engine.isRootless())
+  if ((await engine.info()).isRootless)
     return reportFailure(
       options,
       'docker-refused',

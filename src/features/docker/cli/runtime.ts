@@ -30,7 +30,7 @@ import {
   rootlessDockerMessage,
 } from '../dockerd.ts'
 import type { DockerSettings } from '../feature.ts'
-import { ipamDriverName, isAsStarlingCreatesIt } from './network-command.ts'
+import { createDockerNetwork, ipamDriverName, isAsStarlingCreatesIt } from './network-command.ts'
 
 export const runtime: ContainerRuntime<DockerSettings> = {
   name: 'Docker',
@@ -57,7 +57,7 @@ async function planSetup(config: Config): Promise<RuntimeSetupPlan | false> {
   if (isProgramInstalled('podman') && !isProgramInstalled('dockerd')) return rootlessRefusal
   try {
     const engine = createDockerClient(host)
-    if (await engine.isRootless()) return refusal
+    if ((await engine.info()).isRootless) return refusal
     const networks = await engine.networks()
     if (!config.dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
     // Reuse an existing network's name, because Docker allows only one network per bridge.
@@ -66,6 +66,7 @@ async function planSetup(config: Config): Promise<RuntimeSetupPlan | false> {
     const isUsual = process.env.DOCKER_HOST || host === 'unix:///run/docker.sock'
     return {
       command: ['docker', 'network', name, ...(isUsual ? [] : ['--docker-host', host])],
+      run: (options) => createDockerNetwork(name, { ...options, dockerHost: host }),
       area: 'networks',
       entries:
         !own || isAsStarlingCreatesIt(own)
