@@ -38,6 +38,7 @@ const codesTestedElsewhere: ReadonlyMap<string, string> = new Map([
   ['labels-off-network', 'Traefik'],
   ['labels-reader-refused', 'Traefik'],
   ['labels-reader-wrong', 'Traefik'],
+  ['labels-socket-full', 'Traefik'],
   ['labels-socket-failed', 'Traefik'],
   ['labels-withheld', 'Traefik'],
   ['lost-at-boot', 'bridge-netfilter'],

@@ -49,8 +49,9 @@ declare module '../core/vocabulary/view.ts' {
 
 declare module '../core/vocabulary/event.ts' {
   interface FeatureEvents {
-    /** Whether any container in Docker, running or not, has one of `accessLabelKeys`. */
-    offers: { readonly type: 'access-labels-seen'; readonly isPresent: boolean }
+    offers: /** Whether any container in Docker, running or not, has one of `accessLabelKeys`. */
+      | { readonly type: 'access-labels-seen'; readonly isPresent: boolean }
+      | { readonly type: 'borrowers-read'; readonly borrowers: readonly Borrower[] }
   }
 }
 
@@ -93,6 +94,13 @@ export const isReadinessTracked = (workload: Workload): boolean =>
 
 /** Where a container mounts the socket that lists the shared labels, below the directory of the agent's own socket. */
 export const sharedLabelsDirectory = 'shared/labels'
+
+/** A container with selected labels that has no address of its own, because it uses another network namespace. */
+export interface Borrower {
+  readonly workload: Workload
+  /** The leased addresses of the container whose network it uses. */
+  readonly addresses: readonly Address[] | 'host'
+}
 
 export interface SharedLabelsView {
   readonly prefixes: readonly string[]

@@ -24,7 +24,7 @@ import {
   listedDeclarationOf,
   mountedNamesOf,
 } from './list-containers.ts'
-import { MountedFiles } from './mounted-files.ts'
+import { MountedFiles, mountedFilePrefix } from './mounted-files.ts'
 import { type DeclaredContainer, ProjectStore } from './project-store.ts'
 import { Reservations } from './reservations.ts'
 
@@ -90,7 +90,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     const declared = store.containers.find(({ id, oneOff }) => oneOff && id === container.Id)
     if (!declared) return
     // `volumes_from` may have given it the files of another container too.
-    const prefix = `compose-${declared.project}.${declared.service}.run.`
+    const prefix = `${mountedFilePrefix(declared.project, declared.service)}run.`
     const names = mountedNamesOf(container).filter((name) => name.startsWith(prefix))
     discard([declared], names).catch(warn)
   }
@@ -154,11 +154,12 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       const { project, mounts, remove, reservation, drain } = request
       for (const id of drain?.containers ?? [])
         await offers.drainDockerContainer?.(id, drain?.durationMs ?? 0)
+      const root = mounts.length > 0 ? await tracker.remappedRoot() : undefined
       await writes.run(async () => {
         store.assign(request)
         if (reservation) reservations.set(project, reservation)
         tellCore()
-        await Promise.all([files.write(project, mounts), store.save()])
+        await Promise.all([files.write(project, mounts, root), store.save()])
       })
       if (tracker.engine && (request.sweep || remove.length > 0))
         await sweep(project, tracker.engine).catch(warn)

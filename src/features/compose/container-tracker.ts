@@ -14,6 +14,7 @@ import {
   listContainers,
   listedDeclarationOf,
 } from './list-containers.ts'
+import type { FileOwner } from './mounted-files.ts'
 
 export interface ContainerTrackerDeps {
   readonly clock: Clock
@@ -34,6 +35,7 @@ export class ContainerTracker implements DockerObserver {
   engine: DockerClient | undefined
   /** Docker's latest listing. */
   listed: readonly ListedContainer[] = []
+  #info: Promise<{ remappedRoot: FileOwner | undefined } | undefined> | undefined
   readonly #deps: ContainerTrackerDeps
   readonly #phases = new Map<string, Phase>()
   #cancelTimer: (() => void) | undefined
@@ -66,7 +68,13 @@ export class ContainerTracker implements DockerObserver {
     this.listed = await listContainers(engine, { label: [composeMarker] })
     this.#phases.clear()
     this.engine = engine
+    this.#info = undefined
     this.#deps.onChange()
+  }
+
+  async remappedRoot(): Promise<FileOwner | undefined> {
+    this.#info ??= this.engine?.info().catch(() => (this.#info = undefined))
+    return (await this.#info)?.remappedRoot
   }
 
   handleDisconnected(): void {

@@ -10,7 +10,7 @@ import { memoized } from '../../core/step/memoized.ts'
 import type { DockerClient } from '../docker/docker-client.ts'
 import { composeLabelKey } from '../docker/workload.ts'
 import { isDataMount } from './core/data-mounts.ts'
-import { mountedFileName } from './mounted-files.ts'
+import { mountedFilePrefix } from './mounted-files.ts'
 
 export interface ListedContainer {
   readonly Id: string
@@ -73,7 +73,7 @@ export function ownDeclarationOf(container: ListedContainer): NetworkDeclaration
   const [project = '', service = ''] = ['project', 'service'].map((key) =>
     composeLabelOf(container, key),
   )
-  const prefix = mountedFileName({ project, service, kind: '' })
+  const prefix = mountedFilePrefix(project, service)
   const hasOwnFile = mountedNamesOf(container).some((name) => name.startsWith(prefix))
   return hasOwnFile ? declaration : undefined
 }

@@ -1,5 +1,6 @@
 /** Writes the files that members mount, in place. A container may change its own in any way. */
 
+import { hash } from 'node:crypto'
 import { chmod, chown, type FileHandle, open, readdir, rm, rmdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { overwriteFile } from '../../adapters/host/atomic-file.ts'
@@ -7,12 +8,31 @@ import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 import { fillHostsFile, macInHostsFile } from './core/hosts-file.ts'
 import type { MountedFileInfo } from './proto/starling.ts'
 
+/** Of the 255 bytes of a file's name, this many are left for the project and the service. */
+const namesLengthMax = 226
+const digestLength = 16
+
+const fitName = (name: string, lengthMax: number): string =>
+  name.length > lengthMax ? hash('sha256', name).slice(0, digestLength) : name
+
+const projectPartOf = (project: string): string => fitName(project, namesLengthMax - digestLength)
+
+/** Stands for the service in the names of its containers' files. */
+export const servicePartOf = (project: string, service: string): string =>
+  fitName(service, namesLengthMax - projectPartOf(project).length)
+
+/** Begins the names of all files of a project, or of one of its services. */
+export const mountedFilePrefix = (project: string, service?: string): string =>
+  `compose-${projectPartOf(project)}.${service === undefined ? '' : `${servicePartOf(project, service)}.`}`
+
 export const mountedFileName = ({
   project,
   service,
   kind,
 }: Record<'project' | 'service' | 'kind', string>): string =>
-  `compose-${project}.${service}.${kind}`
+  `${mountedFilePrefix(project)}${service}.${kind}`
+
+export type FileOwner = Readonly<Record<'uid' | 'gid', number>>
 
 const fileBytesMax = 131_072
 
@@ -33,7 +53,8 @@ export class MountedFiles {
       await edit(path, (text) => migrateResolvConf(basename(path), text))
   }
 
-  async write(project: string, files: readonly MountedFileInfo[]): Promise<void> {
+  /** `root` is the host's user who is root in containers, if Docker remaps users. */
+  async write(project: string, files: readonly MountedFileInfo[], root?: FileOwner): Promise<void> {
     const writes = files.map(async (file) => {
       const path = join(this.#directory, mountedFileName({ ...file, project }))
       if (file.keep && (await stat(path).catch(ignoreMissingFile))?.isFile()) return
@@ -41,12 +62,14 @@ export class MountedFiles {
       await removeFileOrItsStandIn(path)
       await overwriteFile(path, fillHostsFile(file.text, this.#addressesOf))
       await chmod(path, 0o644)
+      // As under Docker, a container's root may edit these files.
+      if (root) await chown(path, root.uid, root.gid)
     })
     await Promise.all(writes)
   }
 
   async namesOf(project: string): Promise<string[]> {
-    const paths = await this.#find(`compose-${project}.`, /\.(resolv|hosts)$/)
+    const paths = await this.#find(mountedFilePrefix(project), /\.(resolv|hosts)$/)
     // The copies of secrets and configs do not name their project.
     const copies = await this.#find('compose-', /\.file$/)
     return [...paths, ...copies].map((path) => basename(path))

@@ -35,6 +35,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           ...context,
           stateDir,
           findUnresponsive,
+          onBorrowersChange: (borrowers) => context.deliver({ type: 'borrowers-read', borrowers }),
           observers: [
             ...(context.offers.dockerObservers ?? []),
             ...(needsLabels ? [new AccessLabelTracker(reportLabels)] : []),

@@ -13,10 +13,15 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
 
+interface StoredLabels extends WorkloadLabels {
+  /** The keys of all labels that the image has with the same value. Unset if the image was never seen. */
+  readonly inheritedKeys?: readonly string[]
+}
+
 export class ContainerLabelStore {
   /** Resolves once the latest change to the stored labels has been written to disk. */
   lastWrite = Promise.resolve()
-  readonly #byId: Map<string, WorkloadLabels>
+  readonly #byId: Map<string, StoredLabels>
   readonly #write: () => Promise<void>
 
   constructor(file: string) {
@@ -33,12 +38,19 @@ export class ContainerLabelStore {
     return [...this.#byId.keys()]
   }
 
-  labelsOf(id: string): WorkloadLabels | undefined {
+  labelsOf(id: string): StoredLabels | undefined {
     return this.#byId.get(id)
   }
 
-  set(id: string, { project, service, labels, imageLabels, sharedLabels }: WorkloadLabels): void {
-    const labelled = createWorkload({ project, service, labels, imageLabels, sharedLabels })
+  set(
+    id: string,
+    { project, service, labels, imageLabels, sharedLabels }: WorkloadLabels,
+    inheritedKeys?: readonly string[],
+  ): void {
+    const labelled = {
+      ...createWorkload({ project, service, labels, imageLabels, sharedLabels }),
+      ...(inheritedKeys && { inheritedKeys }),
+    }
     if (isDeepEqual(labelled, this.labelsOf(id))) return
     this.#byId.set(id, labelled)
     this.lastWrite = this.#write()

@@ -8,6 +8,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { accessLabelKeys, isReadinessTracked } from '../offers.ts'
+import { Borrowers, type BorrowersDeps, borrowsNetwork } from './borrowers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { ContainerLabelStore } from './container-label-store.ts'
 import {
@@ -21,7 +22,6 @@ import { containerLabelsFilePath } from './dockerd.ts'
 import { NetworkMembers } from './network-members.ts'
 import {
   dockerWorkload,
-  hasWorkloadLabels,
   notReadyReasonOf,
   type WorkloadLabels,
   withSharedLabels,
@@ -38,6 +38,7 @@ export interface ContainerMetadataSyncDeps
   /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
   readonly onMetadataStored: (address: string) => void
   readonly onIndexChange: () => void
+  readonly onBorrowersChange?: BorrowersDeps['onChange']
 }
 
 const sigkill = 9
@@ -68,6 +69,8 @@ export class ContainerMetadataSync {
   readonly #changesDuringInspect = new Map<string, Partial<InspectedContainer>>()
   /** Not needed with `isolate: off`. */
   readonly #members: NetworkMembers | undefined
+  /** Needed only with `shareLabels`. */
+  readonly #borrowers: Borrowers | undefined
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
@@ -76,6 +79,17 @@ export class ContainerMetadataSync {
     this.#members = isolates
       ? new NetworkMembers(deps.reportProblem, (id) => this.#workloadOf(id))
       : undefined
+    this.#borrowers =
+      deps.agentControl.view().sharedLabels &&
+      new Borrowers({
+        describe: (container, labelled) =>
+          this.#withRun(container, { ...labelled, name: container.name }),
+        leasedAddressesOf: (id) =>
+          (this.index.byId(id)?.endpoints ?? [])
+            .flatMap((each) => this.#leasesOf(each))
+            .map(({ address }) => address),
+        onChange: (all) => deps.onBorrowersChange?.(all),
+      })
   }
 
   get hasStoredAccessLabel(): boolean {
@@ -99,9 +113,11 @@ export class ContainerMetadataSync {
     )
     for (const { id, endpoints, networkOwner } of [...members, ...others]) {
       const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
-      if (isOurs || agentControl.view().names || (networkOwner && this.#members))
+      const isBorrower = this.#borrowers && borrowsNetwork({ networkOwner, endpoints })
+      if (isOurs || isBorrower || agentControl.view().names || (networkOwner && this.#members))
         await this.syncContainer(id)
     }
+    this.#borrowers?.handleListed(ids)
   }
 
   /** Deletes the stored labels of containers that were removed while the agent was not watching Docker's events. */
@@ -186,6 +202,7 @@ export class ContainerMetadataSync {
 
   async handleContainerRemoved(id: string): Promise<void> {
     this.index.remove(id)
+    this.#borrowers?.delete(id)
     this.#changesDuringInspect.delete(id)
     await this.markStopped(id)
     this.#labelOrigins.delete(id)
@@ -194,6 +211,7 @@ export class ContainerMetadataSync {
 
   async handleStateChange(id: string, state: Partial<InspectedContainer>): Promise<void> {
     Object.assign(this.#changesDuringInspect.get(id) ?? {}, state)
+    this.#borrowers?.changeState(id, state)
     const before = this.index.byId(id)
     const labelled = before && this.#storedWorkloadOf(before)
     if (!labelled || !isReadinessTracked(labelled)) return
@@ -203,7 +221,7 @@ export class ContainerMetadataSync {
   }
 
   async handleSignal(id: string, signal: number): Promise<void> {
-    const container = this.index.byId(id)
+    const container = this.index.byId(id) ?? this.#borrowers?.byId(id)
     if (!container || (signal !== container.stop.signal && signal !== sigkill)) return
     this.#markStopping(container)
     await this.handleStateChange(id, {})
@@ -258,9 +276,11 @@ export class ContainerMetadataSync {
       const latest = { ...container, ...changes }
       this.index.set(latest)
       await this.#storeMetadataInLeases(latest, labelled)
-    } else if (networkOwner && this.#members) {
+    } else if (borrowsNetwork(container) && (this.#borrowers || (networkOwner && this.#members))) {
       const labelled = await this.#separateLabelsByOrigin(container)
       if (isOutdated()) return isRunning
+      this.#borrowers?.set({ ...container, ...changes }, labelled)
+      if (!networkOwner || !this.#members) return isRunning
       this.#members.set(id, { ...labelled, name, networkOwner })
       await this.#describeAgain(this.index.byId(this.#members.ownerOf(id)))
     }
@@ -273,7 +293,7 @@ export class ContainerMetadataSync {
    */
   #withKnownState(container: InspectedContainer): InspectedContainer {
     const { id, startedAt, health } = container
-    const indexed = this.index.byId(id)
+    const indexed = this.index.byId(id) ?? this.#borrowers?.byId(id)
     if (indexed?.startedAt !== startedAt) this.#stoppingUntil.delete(id)
     const stored = this.#storedWorkloadOf(container)
     if (!stored || (stored.startedAt ?? '') !== startedAt) return container
@@ -294,20 +314,24 @@ export class ContainerMetadataSync {
     const { selected = [], others = [] } = Object.groupBy(container.labels, (label) =>
       sharedLabels?.selects(label) ? 'selected' : 'others',
     )
-    if (!hasWorkloadLabels(container.labels) && selected.length === 0) {
-      this.#labelOrigins.delete(container.id)
-      return {}
-    }
-    const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
+    if (container.labels.size === 0) return {}
+    const { id, labels } = container
+    const inherited = this.#labelOrigins.labelsOf(id)?.inheritedKeys
+    // A container's labels never change, so the first comparison holds for all its life.
+    const image = inherited
+      ? new Map([...labels].filter(([key]) => inherited.includes(key)))
+      : await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
     const known = image
       ? workloadLabelsOf(container, image)
-      : (this.#labelOrigins.labelsOf(container.id) ?? this.#storedWorkloadOf(container))
+      : (this.#labelOrigins.labelsOf(id) ?? this.#storedWorkloadOf(container))
     const all = withSharedLabels(
       known ?? workloadLabelsOf(container, undefined),
       { selected, others },
       image,
     )
-    if (known) this.#labelOrigins.set(container.id, all)
+    const inheritedKeys =
+      image && [...labels.keys()].filter((key) => image.get(key) === labels.get(key))
+    if (known) this.#labelOrigins.set(id, all, inheritedKeys)
     return all
   }
 
@@ -315,7 +339,7 @@ export class ContainerMetadataSync {
     container: InspectedContainer,
     labelled: WorkloadLabels,
   ): Promise<void> {
-    const { agentControl, onMetadataStored, bootId } = this.#deps
+    const { agentControl, onMetadataStored } = this.#deps
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
@@ -323,17 +347,7 @@ export class ContainerMetadataSync {
         dockerWorkload(container, labelled, { ...endpoint, sideAddresses }),
         this.#members?.of(container.id) ?? [],
       )
-      const isStopping = this.#stoppingUntil.has(container.id)
-      const run = {
-        state: notReadyReasonOf(container, { isStopping }),
-        startedAt: container.startedAt,
-        ...(facts.sharedLabels && {
-          ports: container.ports,
-          health: container.hasHealthCheck ? container.health : '',
-          bootId,
-        }),
-      }
-      const workload = isReadinessTracked(facts) ? createWorkload({ ...facts, ...run }) : facts
+      const workload = this.#withRun(container, facts)
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await agentControl.command({ type: 'describe', attachment, address, details })
@@ -341,6 +355,22 @@ export class ContainerMetadataSync {
       }
     }
     this.#members?.updateReport()
+    this.#borrowers?.report()
+  }
+
+  /** Adds the state of the container's present run, if a feature needs that. */
+  #withRun(container: InspectedContainer, facts: Workload): Workload {
+    if (!isReadinessTracked(facts)) return facts
+    return createWorkload({
+      ...facts,
+      state: notReadyReasonOf(container, { isStopping: this.#stoppingUntil.has(container.id) }),
+      startedAt: container.startedAt,
+      ...(facts.sharedLabels && {
+        ports: container.ports,
+        health: container.hasHealthCheck ? container.health : '',
+        bootId: this.#deps.bootId,
+      }),
+    })
   }
 
   #workloadOf(id: string): Workload | undefined {

@@ -116,10 +116,16 @@ export function createDockerClient(host: string, timeoutMs = requestTimeoutMs) {
     openStream: (method: 'GET' | 'POST' | 'PUT', url: string, body?: Uint8Array | Readable) =>
       openStream({ socketPath: path, method, path: url }, body),
     version: async () => stringOrEmpty(objectOrEmpty(await call('GET', '/version')).Version),
-    isRootless: async () =>
-      arrayOrEmpty(
-        objectOrEmpty(await ignoreNotFound(call('GET', '/info'))).SecurityOptions,
-      ).includes('name=rootless'),
+    info: async () => {
+      const info = objectOrEmpty(await ignoreNotFound(call('GET', '/info')))
+      const options = arrayOrEmpty(info.SecurityOptions)
+      const rootDirectory = stringOrEmpty(info.DockerRootDir)
+      // With `userns-remap`, the directory is named after the user and group that are root in containers.
+      const [, uid, gid] =
+        (options.includes('name=userns') && /\/(\d+)\.(\d+)$/.exec(rootDirectory)) || []
+      const remappedRoot = uid ? { uid: Number(uid), gid: Number(gid) } : undefined
+      return { isRootless: options.includes('name=rootless'), rootDirectory, remappedRoot }
+    },
     networks: async () => arrayOrEmpty(await call('GET', '/networks')).map(parseNetwork),
     networkNameOf: async (id: string) => parseNetwork(await call('GET', `/networks/${id}`)).name,
     createNetwork: (network: DockerNetwork) =>

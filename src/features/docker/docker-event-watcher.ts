@@ -11,7 +11,7 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import type { DockerContainer, DockerContainersView } from '../offers.ts'
+import type { Borrower, DockerContainer, DockerContainersView } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './container-metadata-sync.ts'
 import type { DockerClient, DockerEvent, TimedDockerEvent } from './docker-client.ts'
@@ -29,6 +29,7 @@ export interface DockerWatchDeps
   readonly driver: string
   readonly stateDir: string
   readonly findUnresponsive: UnresponsiveAddressFinder
+  readonly onBorrowersChange?: (borrowers: readonly Borrower[]) => void
   readonly observers?: readonly DockerObserver[] | undefined
 }
 

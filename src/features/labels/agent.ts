@@ -9,9 +9,10 @@ import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { sharedLabelsDirectory } from '../offers.ts'
 import { DockerApi } from './docker-api.ts'
 import { LabelUserTracker } from './label-user-tracker.ts'
-import { listenInDirectory, socketName } from './socket.ts'
+import { hasBeenServed, listenInDirectory, socketName } from './socket.ts'
 
 const connectionsMax = 256
+const reportFullForMs = 60_000
 
 /** Runs before the agent has joined. A proxy whose request is held gets the list sooner than one that has to try again. */
 export async function listen(context: DaemonContext): Promise<RunningFeature> {
@@ -35,6 +36,17 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   })
   const server = createServer((request, response) => api.handleRequest(request, response))
   server.maxConnections = connectionsMax
+  const reportFull = createProblemReporter(reportProblem, {
+    code: 'labels-socket-full',
+    subject: path,
+  })
+  let cancelReport = (): void => undefined
+  server.on('drop', () => {
+    reportFull(`${connectionsMax}`)
+    cancelReport()
+    cancelReport = clock.schedule(clock.now() + reportFullForMs, () => reportFull(undefined))
+  })
+  if (!(await hasBeenServed(directory))) deliver({ type: 'label-socket-is-new' })
   const { close } = withGracefulClose(server, clock)
   const group = resolveGroupId(config.socketReadGroup, '--socket-read-group')
   const opening = keepListening(server, {
@@ -50,6 +62,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
       await api.drain()
     },
     async close() {
+      cancelReport()
       await opening.stop()
       await close()
     },

@@ -21,6 +21,21 @@ const leftOutTexts = {
   ],
 } as const
 
+const mistakeTexts = {
+  network: [
+    'reads the shared labels, but cannot reach their containers',
+    "put it on starling's network, or start it with starling compose",
+  ],
+  mount: [
+    'mounts the socket of the shared labels, and loses it when the agent restarts',
+    'mount its directory, as in /run/starling/shared/labels:/var/run:ro',
+  ],
+  selinux: [
+    'mounts the shared labels, but SELinux denies it their socket',
+    "give it security_opt: [label=disable], as for Docker's own socket",
+  ],
+} as const
+
 export const labelMessages = {
   'labels-left-out': defineProblem<{
     containers: readonly string[]
@@ -48,7 +63,7 @@ export const labelMessages = {
     describe: ({ containers }) => ({
       level: 'info',
       message: `the labels of ${formatShortList(containers)} are not shared, because only containers on starling's network are`,
-      fix: 'start it with starling compose; with network_mode, move its labels to a container that has such an address',
+      fix: "start it with starling compose, or put it or the owner of its network on starling's network",
     }),
     check: '`docker inspect CONTAINER`',
   }),
@@ -94,25 +109,28 @@ export const labelMessages = {
     check: '`docker inspect CONTAINER`',
     fix: "Add the label's key to `shareLabels` on each host, or run Traefik where the agent can read its settings.",
   }),
-  'labels-reader-wrong': defineProblem<{ container: string; mistake: 'network' | 'mount' }>({
+  'labels-reader-wrong': defineProblem<{ container: string; mistake: keyof typeof mistakeTexts }>({
     meaning:
-      "A container that reads the shared labels is not on starling's network, or mounts the socket in place of its directory.",
-    examples: [
-      { container: 'edge-traefik-1', mistake: 'network' },
-      { container: 'edge-traefik-1', mistake: 'mount' },
-    ],
+      "A container that reads the shared labels is not on starling's network, mounts the socket in place of its directory, or is confined by SELinux.",
+    examples: (['network', 'mount', 'selinux'] as const).map((mistake) => ({
+      container: 'edge-traefik-1',
+      mistake,
+    })),
     describe: ({ container, mistake }) =>
-      mistake === 'network'
-        ? warningMessage(
-            `${container} reads the shared labels, but cannot reach their containers`,
-            "put it on starling's network, or start it with starling compose",
-          )
-        : warningMessage(
-            `${container} mounts the socket of the shared labels, and loses it when the agent restarts`,
-            'mount its directory, as in /run/starling/shared/labels:/var/run:ro',
-          ),
+      warningMessage(`${container} ${mistakeTexts[mistake][0]}`, mistakeTexts[mistake][1]),
     check: '`docker inspect CONTAINER`',
     fix: 'Set it up as [the guide](../guides/proxies.md#by-labels) says.',
+  }),
+  'labels-socket-full': defineProblem<ReportedProblemFields>({
+    meaning:
+      'The socket of the shared labels has refused a client within the last minute, because it has too many.',
+    examples: [{ subject: '/run/starling/shared/labels/docker.sock', reason: '256' }],
+    describe: ({ subject, reason }) =>
+      warningMessage(
+        `${subject} has ${reason} clients, and refuses further ones`,
+        'stop the container that leaves its connections open',
+      ),
+    check: '`docker ps --filter volume=/run/starling/shared/labels`',
   }),
   'labels-socket-failed': defineProblem<ReportedProblemFields>({
     meaning: 'The agent cannot create the socket that lists the shared labels.',

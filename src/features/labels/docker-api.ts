@@ -1,6 +1,7 @@
 /** Answers the requests with which a client of Docker's API finds containers, and refuses all others. */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { pipeline } from 'node:stream/promises'
 import { version } from '../../config/version.ts'
 import { diffByIdentity } from '../../core/step/diff-by-identity.ts'
 import { memoized } from '../../core/step/memoized.ts'
@@ -19,8 +20,14 @@ const eventDelay = { minMs: 25, maxMs: 500 }
 /** At a stop, a client gets this long for its next inspection, and for all of them. */
 const drainWait = { quietMs: 1_000, maxMs: 5_000 }
 const listsRemembered = 4
+/** A list is encoded as its client reads, in pieces of this many characters, so a client that stalls costs little. */
+const pieceLength = 16_384
+const stalledAfterMs = 30_000
 
-type Labels = Pick<LabelsView, 'containers' | 'isComplete' | 'constrainedKeys' | 'mayTraefikServe'>
+type Labels = Pick<
+  LabelsView,
+  'containers' | 'mayAnswer' | 'isBesideTraefik' | 'constrainedKeys' | 'mayTraefikServe'
+>
 
 export interface ProxyHooks {
   /** Resolves once the settings of the proxies that have started so far are known. */
@@ -75,13 +82,13 @@ export class DockerApi {
         404,
         "starling's socket only lists containers: use Docker's own for the rest",
       )
-    if (this.#labels.isComplete) return answer()
+    if (this.#labels.mayAnswer) return answer()
     this.#held.set(response, answer)
     response.on('close', () => this.#held.delete(response))
   }
 
   handleChange(): void {
-    if (!this.#labels.isComplete) return
+    if (!this.#labels.mayAnswer) return
     for (const answer of this.#held.values()) answer()
     this.#held.clear()
     if (this.#streams.size > 0 && !this.#cancelEvent) this.#scheduleEvent(this.#clock.now())
@@ -124,8 +131,9 @@ export class DockerApi {
       this.#inspectionsExpected += selected.length
       this.#listed = [...new Set([containers, ...this.#listed])].slice(0, listsRemembered)
       this.#readAt = this.#clock.now()
-      const body = encodeList(selected.length === containers.length ? containers : selected)
-      response.writeHead(200, jsonHeaders).end(body)
+      response.setTimeout(stalledAfterMs, () => response.destroy()).writeHead(200, jsonHeaders)
+      const pieces = encodeList(selected.length === containers.length ? containers : selected)
+      pipeline(pieces, response).catch(() => response.destroy())
     } catch (thrown) {
       refuse(response, thrown instanceof FilterError ? 400 : 500, errorMessageOf(thrown))
     }
@@ -143,7 +151,13 @@ export class DockerApi {
       containers.find(({ name }) => name === reference) ??
       containers.find((each) => idOf(each).startsWith(reference))
     if (container)
-      send(response, detailsOf(container, { isServed: this.#labels.mayTraefikServe(container) }))
+      send(
+        response,
+        detailsOf(container, {
+          isServed: this.#labels.mayTraefikServe(container),
+          isOnLoopback: this.#labels.isBesideTraefik(container),
+        }),
+      )
     else refuse(response, 404, `No such container: ${reference}`)
   }
 
@@ -153,7 +167,7 @@ export class DockerApi {
       this.#announced = this.#labels.containers
       this.#announcedKeys = String(this.#labels.constrainedKeys)
     }
-    this.#streams.add(response)
+    this.#streams.add(response.setTimeout(0))
     this.#hooks?.onFollowersChanged(true)
     response.on('close', () => {
       this.#streams.delete(response)
@@ -191,10 +205,16 @@ const indexById = memoized(
   (containers: readonly ListedContainer[]) => new Map(containers.map((each) => [idOf(each), each])),
 )
 
-/** Encodes one container at a time, so that its objects never reach V8's old generation. */
-const encodeList = memoized((containers: readonly ListedContainer[]) =>
-  Buffer.from(`[${containers.map((each) => JSON.stringify(summaryOf(each))).join()}]`),
-)
+function* encodeList(containers: readonly ListedContainer[]): Generator<string> {
+  let piece = '['
+  for (const [at, container] of containers.entries()) {
+    piece += (at > 0 ? ',' : '') + JSON.stringify(summaryOf(container))
+    if (piece.length < pieceLength) continue
+    yield piece
+    piece = ''
+  }
+  yield `${piece}]`
+}
 
 const jsonHeaders = { 'content-type': 'application/json' }
 

@@ -15,12 +15,18 @@ export const idOf = memoized(({ node, addresses, name }: ListedContainer): strin
 )
 
 /** Traefik balances the containers of one Compose service. */
-export function labelsOf({ labels, project, service }: ListedContainer): Record<string, string> {
+export function labelsOf({
+  labels,
+  project,
+  service,
+  nodeName,
+}: ListedContainer): Record<string, string> {
   // For an ordinary object, V8 would keep a hidden class for each container's keys.
   const all: Record<string, string> = Object.create(null)
   for (const [key, value] of labels) all[key] = value
   if (project) all[composeLabelKey('project')] = project
   if (service) all[composeLabelKey('service')] = service
+  all['starling.host'] = nodeName
   return all
 }
 
@@ -28,6 +34,8 @@ export function labelsOf({ labels, project, service }: ListedContainer): Record<
 export const summaryOf = (container: ListedContainer): object => ({
   Id: idOf(container),
   Names: [`/${container.name}`],
+  // Uptime Kuma recognizes Docker by this field.
+  ImageID: '',
   Labels: labelsOf(container),
   State: 'running',
   Status: container.health ? `Up (${container.health})` : 'Up',
@@ -41,7 +49,7 @@ export const summaryOf = (container: ListedContainer): object => ({
 /** The answer to `/containers/ID/json`. Traefik reads `Running` before 3.6, and `Status` since. */
 export const detailsOf = (
   container: ListedContainer,
-  { isServed }: { isServed: boolean },
+  { isServed, isOnLoopback }: Record<'isServed' | 'isOnLoopback', boolean>,
 ): object => ({
   Id: idOf(container),
   Name: `/${container.name}`,
@@ -51,7 +59,7 @@ export const detailsOf = (
     ...(container.health && { Health: { Status: container.health } }),
   },
   Config: { Labels: isServed ? labelsOf(container) : labelsThatDisable(container) },
-  HostConfig: { NetworkMode: network.Name },
+  HostConfig: { NetworkMode: isOnLoopback ? 'host' : network.Name },
   NetworkSettings: {
     Ports: Object.fromEntries(container.ports.map((port) => [port, null])),
     Networks: networksOf(container),

@@ -16,6 +16,7 @@ const parseLabelPrefix: SettingParser<string> = (written) => {
 const settings = assignSettingsToGroup('Host network', {
   shareLabels: defineListSetting(parseLabelPrefix, 16, {
     value: 'prefix',
+    sharedViaInvitation: 'optional',
     about:
       "Shares the Docker labels under this prefix with all hosts, and lists all hosts' containers that have them for a reverse proxy or Prometheus (docs/guides/proxies.md).",
     tradeOffs: 'Labels can hold secrets, and every host of the cluster stores the shared ones.',

@@ -96,7 +96,7 @@ export class LabelUserTracker implements DockerObserver {
 
   #describe(container: Readonly<Record<string, unknown>>): DockerContainer | undefined {
     const { directory, selects } = this.#deps
-    const { Name, Image, Labels, Mounts, HostConfig, NetworkSettings } = container
+    const { Name, Image, Labels, Mounts, HostConfig, NetworkSettings, ProcessLabel } = container
     const sources = (Array.isArray(Mounts) ? Mounts : []).map(({ Source }) =>
       String(Source).replace(/^\/var\/run\//, '/run/'),
     )
@@ -112,6 +112,7 @@ export class LabelUserTracker implements DockerObserver {
       image: String(Image),
       labels,
       mount,
+      isConfined: /:container_t:/.test(`${ProcessLabel}`) && !objectOrEmpty(HostConfig).Privileged,
       network: mode === 'host' || mode === 'container' ? mode : 'own',
       addresses: Object.values(objectOrEmpty(objectOrEmpty(NetworkSettings).Networks))
         .map(objectOrEmpty)

@@ -1,12 +1,19 @@
 /** Creates the socket of the shared labels, which any container can use that mounts its directory, and no other user. */
 
-import { chmod, mkdir, rmdir } from 'node:fs/promises'
+import { chmod, mkdir, rmdir, stat } from 'node:fs/promises'
 import type { Server } from 'node:net'
 import { dirname, join } from 'node:path'
 import { listenOnSocket, setSocketGroup } from '../../api/socket.ts'
 
 /** With the directory mounted at /var/run, a client finds the socket where it looks for Docker's. */
 export const socketName = 'docker.sock'
+
+/** Only an agent closes the directory's parent to other users, and a boot removes both. */
+export const hasBeenServed = (directory: string): Promise<boolean> =>
+  stat(dirname(directory)).then(
+    ({ mode }) => (mode & 0o7) === 0,
+    () => false,
+  )
 
 /**
  * A mount bypasses the directory's parent. So the parent keeps the host's users out, apart from those in `group`, and a

@@ -188,6 +188,7 @@ test("an image's labels are not shared, also after the image has gone", async (t
     return [sharedLabels.map(([key]) => key), unsharedLabelKeys]
   }
   const expected = [['traefik.own', 'traefik.changed'], ['traefik.inherited']]
+  await rm(join(stateDir, 'docker-labels'))
   fake.queuedResponses.set('/images/i/json', [
     [200, { Config: { Labels: { 'traefik.inherited': 'b', 'traefik.changed': '' } } }],
   ])

@@ -20,6 +20,7 @@ import { parseAddressOrThrow, testNode } from '../../core/fixtures.ts'
 
 const containerOf = (name: string, more: Partial<ListedContainer> = {}): ListedContainer => ({
   node: testNode(1).id,
+  nodeName: 'h1',
   addresses: [parseAddressOrThrow('10.48.0.2')],
   name,
   labels: [['traefik.enable', 'true']],
@@ -29,13 +30,14 @@ const containerOf = (name: string, more: Partial<ListedContainer> = {}): ListedC
 const web = containerOf('web', { project: 'shop', health: 'healthy', ports: ['80/tcp'] })
 const db = containerOf('db-1', { labels: [['traefik.enable', 'false']] })
 
-async function serve(t: TestContext, isComplete = true) {
+async function serve(t: TestContext, mayAnswer = true) {
   const root = await mkdtemp(join(tmpdir(), 'starling-labels-'))
   const directory = join(root, 'shared/labels')
   const socketPath = join(directory, 'docker.sock')
   const labels = {
     containers: [web, db],
-    isComplete,
+    mayAnswer,
+    isBesideTraefik: () => false,
     constrainedKeys: [],
     mayTraefikServe: isForTraefik,
   }
@@ -136,7 +138,7 @@ test('a request waits for the complete list', async (t) => {
   const answer = list()
   await once(server, 'request')
   change(db)
-  labels.isComplete = true
+  labels.mayAnswer = true
   change(web, db)
   assert.equal(await answer, '/web /db-1')
 })
@@ -177,4 +179,19 @@ test('a client that pipelines its requests is disconnected', async (t) => {
   client.write('GET /events HTTP/1.1\r\nHost: docker\r\n\r\n'.repeat(100))
   await new Promise((resolve) => client.resume().on('close', resolve))
   assert.equal(await list(), '/web /db-1')
+})
+
+test('a client that reads nothing holds only a piece of its list', async (t) => {
+  const { server, directory, change, list } = await serve(t)
+  const labels = [['traefik.x', 'x'.repeat(4_000)]] as const
+  change(...Array.from({ length: 2_000 }, (_, at) => containerOf(`c${at}`, { labels })))
+  const client = connect(join(directory, 'docker.sock'))
+  t.after(() => client.destroy())
+  client.write('GET /containers/json?filters={"name":["c1"]} HTTP/1.1\r\nHost: x\r\n\r\n')
+  const [, response] = await once(server, 'request')
+  assert.equal((await list()).split(' ').length, 2_000)
+  assert.ok(
+    response.writableLength < 200_000 && !response.writableEnded,
+    `${response.writableLength}`,
+  )
 })

@@ -25,7 +25,7 @@ import {
   mountedNamesOf,
   ownDeclarationOf,
 } from '../list-containers.ts'
-import { mountedFileName } from '../mounted-files.ts'
+import { mountedFileName, mountedFilePrefix, servicePartOf } from '../mounted-files.ts'
 import type { AssignComposeRequest, FormerMacInfo } from '../proto/starling.ts'
 import type { DockerFacts } from './docker-host.ts'
 import type { ProxyHooks } from './docker-proxy.ts'
@@ -71,7 +71,7 @@ export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
       if (!member || !declaration || composeLabelOf(container, 'oneoff') !== 'False') return []
       const { Id: id, Names, Labels } = container
       const mac = fixedMacOf(declaration)
-      const prefix = `compose-${plan.project.name}.`
+      const prefix = mountedFilePrefix(plan.project.name)
       const mounts = mountedFilesOf(plan, member, { id, mac }).flatMap((file) =>
         mountedNamesOf(container)
           .filter((name) => name.startsWith(prefix) && name.endsWith(`.${file.kind}`))
@@ -125,7 +125,11 @@ export class ContainerHooks implements Pick<ProxyHooks, 'create' | 'connect'> {
     const number = oneOff === 'False' ? composeLabelOf(definition, 'container-number') : undefined
     const hasEndpointMacs = !/^\/v1\.4[0-3]\//.test(url.pathname)
     const mac = this.#macOf(definition, { service, number, hasEndpointMacs, old })
-    const owner = [service, number ?? 'run', randomBytes(4).toString('hex')].join('.')
+    const owner = [
+      servicePartOf(project, service),
+      number ?? 'run',
+      randomBytes(4).toString('hex'),
+    ].join('.')
     const filesOf = (id: string) =>
       mountedFilesOf(plan, member, { id, mac })
         .filter(({ kind }) => !mountTargetsIn(definition).includes(mountTargets[kind]))

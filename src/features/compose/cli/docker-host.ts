@@ -1,5 +1,6 @@
 /** Reads the facts about a host's Docker that a plan depends on. */
 
+import { CommandError } from '../../../cli/session.ts'
 import { ipamDriverName } from '../../docker/cli/network-command.ts'
 import type { DockerClient } from '../../docker/docker-client.ts'
 import { composeLabelKey } from '../../docker/workload.ts'
@@ -46,7 +47,7 @@ export async function readDockerFacts(
   project: string,
 ): Promise<DockerFacts | undefined> {
   const { engine } = host
-  const [networks, containers, volumes, { resolver, hostGateways }, dockerVersion] =
+  const [networks, containers, volumes, { resolver, hostGateways, hasSnap }, dockerVersion] =
     await Promise.all([
       engine.call('GET', '/networks') as Promise<ListedNetwork[]>,
       listContainers(engine),
@@ -54,6 +55,12 @@ export async function readDockerFacts(
       host.readSettings(),
       engine.version(),
     ])
+  // The snap's Compose cannot read our override, and its dockerd cannot mount our files.
+  if (hasSnap && (await engine.info()).rootDirectory.startsWith('/var/snap/'))
+    throw new CommandError(
+      'compose-refused',
+      `Docker on ${host.name} is a snap, which cannot read starling's files: install docker.io or docker-ce in its place`,
+    )
   const network = networks.find(({ IPAM }) => IPAM.Driver === ipamDriverName)?.Name
   if (!network) return undefined
   const isOurs = (each: ListedContainer) => composeLabelOf(each, 'project') === project

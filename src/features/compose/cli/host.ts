@@ -1,6 +1,7 @@
 /** The host on which a command acts: the sockets of its Docker and its agent, and its settings for containers. */
 
 import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { access, constants, readFile } from 'node:fs/promises'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
@@ -29,6 +30,8 @@ export interface Host {
 
 export interface HostSettings extends Pick<HostFacts, 'resolver'> {
   readonly hostGateways: readonly string[] | undefined
+  /** True if Docker's snap is installed, which need not mean that it runs. */
+  readonly hasSnap: boolean
 }
 
 export const defaultDockerHost = 'unix:///var/run/docker.sock'
@@ -69,6 +72,7 @@ async function readSettings(): Promise<HostSettings> {
     (await readOrEmpty(hostPath(resolvConfPath))) || (await readOrEmpty(resolvConfPath)),
   )
   return {
+    hasSnap: existsSync(hostPath('/var/snap/docker')),
     hostGateways: asStrings(daemon['host-gateway-ips'] ?? [daemon['host-gateway-ip']]),
     resolver: {
       dns: asStrings(daemon.dns) ?? [],

@@ -193,7 +193,7 @@ function defineWithAgentsPrivileges(
     Env: Object.entries(all).map(([name, value]) => `${name}=${value}`),
     HostConfig: {
       ...confinement,
-      CapAdd: ['NET_ADMIN', 'NET_RAW', ...(remapsUsers ? ['DAC_OVERRIDE'] : [])],
+      CapAdd: ['NET_ADMIN', 'NET_RAW', ...(remapsUsers ? ['DAC_OVERRIDE', 'CHOWN'] : [])],
       DeviceCgroupRules: ['c 10:200 rw'],
       Binds: [
         ...binds,

@@ -39,7 +39,7 @@ export type OutputWriter = (stream: 'stdout' | 'stderr', bytes: Buffer) => void
 export type Dockerd = ReturnType<typeof connectToDockerd>
 
 export function connectToDockerd(socket = defaultDockerSocket) {
-  const { call, openStream, isRootless, startContainer } = createDockerClient(`unix://${socket}`)
+  const { call, openStream, startContainer } = createDockerClient(`unix://${socket}`)
   const inspect = (name: string) =>
     ignoreNotFound(call('GET', `/containers/${name}/json`)) as Promise<Container | undefined>
   const info = () => call('GET', '/info') as Promise<DockerdInfo>
@@ -53,7 +53,6 @@ export function connectToDockerd(socket = defaultDockerSocket) {
   }
   return {
     socket,
-    isRootless,
     inspect,
     /** Returns undefined if this process runs in no container of this dockerd. */
     async inspectOwnContainer(): Promise<Container | undefined> {

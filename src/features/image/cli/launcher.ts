@@ -102,7 +102,7 @@ async function assertMayInstall(dockerd: Dockerd, args: readonly string[]): Prom
   const reserved = reservedFlags.find((flag) => args.some((arg) => arg.split('=')[0] === flag))
   if (reserved)
     throw new CommandError('usage', `the agent's container sets ${reserved} itself: leave it out`)
-  if (await dockerd.isRootless())
+  if ((await dockerd.securityOptions()).includes('name=rootless'))
     throw new CommandError('usage', `${rootlessDockerMessage.cause}: ${rootlessDockerMessage.fix}`)
   // `up` and `down` remove containers with these names, and the operator may have given one to a container of their own.
   for (const name of [

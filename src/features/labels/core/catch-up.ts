@@ -47,6 +47,14 @@ export class CatchUp {
     return this.#isOverdue
   }
 
+  /** Counts the nodes for which `isCurrent` has become true. */
+  get currentCount(): number {
+    return this.#current.size
+  }
+
+  readonly isCurrent = (node: NodeId): boolean =>
+    this.isComplete || node === this.#context.config.self || this.#current.has(node)
+
   /** A stopped agent does not count, because its containers keep running. */
   readonly isHostGone = (node: NodeId): boolean =>
     isHostGone(this.#base.liveness.stateOf(node)) ||

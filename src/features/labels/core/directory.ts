@@ -18,6 +18,7 @@ import { digestOfHiddenKey } from './traefik-constraints.ts'
 
 export interface ListedContainer extends SharedContainer {
   readonly node: NodeId
+  readonly nodeName: string
 }
 
 interface NodeList {
@@ -25,12 +26,15 @@ interface NodeList {
   /** The containers by their lines, as of `parsed`. A host without a proxy seldom needs them. */
   byLine: ReadonlyMap<string, ListedContainer | undefined>
   parsed?: PagedList
+  nodeName?: string
 }
 
 export interface DirectoryDeps {
   readonly cluster: Base['cluster']
   selects(label: Label): boolean
   isHostGone(node: NodeId): boolean
+  /** False while the node's list may be from before this host's boot. */
+  isTrusted(node: NodeId): boolean
 }
 
 export class Directory {
@@ -80,21 +84,32 @@ export class Directory {
   }
 
   #listsOfLiveHosts(): [NodeId, NodeList][] {
-    return [...this.#byNode].filter(([node]) => !this.#deps.isHostGone(node))
+    return [...this.#byNode].filter(
+      ([node]) => this.#deps.isTrusted(node) && !this.#deps.isHostGone(node),
+    )
   }
 
   #parse(node: NodeId, known: NodeList): ListedContainer[] {
-    const { list, byLine } = known
-    if (known.parsed !== list)
+    const { list } = known
+    const nodeName = this.#deps.cluster.records.record(node)?.name ?? ''
+    const byLine = nodeName === known.nodeName ? known.byLine : undefined
+    if (known.parsed !== list || !byLine)
       known.byLine = new Map(
-        allLinesOfList(list).map((line) => [line, byLine.get(line) ?? this.#read(node, line)]),
+        allLinesOfList(list).map((line) => [
+          line,
+          byLine?.get(line) ?? this.#read(line, { node, nodeName }),
+        ]),
       )
     known.parsed = list
+    known.nodeName = nodeName
     return [...known.byLine.values()].filter((each) => each !== undefined)
   }
 
   /** This host's readers see only the prefixes that this host's operator has listed. */
-  #read(node: NodeId, line: string): ListedContainer | undefined {
+  #read(
+    line: string,
+    host: Pick<ListedContainer, 'node' | 'nodeName'>,
+  ): ListedContainer | undefined {
     const container = parseContainerLine(line)
     const { labels = [], others = [] } = Object.groupBy(container?.labels ?? [], (label) =>
       this.#deps.selects(label) ? 'labels' : 'others',
@@ -102,7 +117,7 @@ export class Directory {
     const hidden = container?.hidden?.concat(
       others.map(([key]) => digestOfHiddenKey(key, 'operator')),
     )
-    return container && labels.length > 0 ? { ...container, labels, hidden, node } : undefined
+    return container && labels.length > 0 ? { ...container, labels, hidden, ...host } : undefined
   }
 }
 

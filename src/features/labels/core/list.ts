@@ -3,6 +3,7 @@
  * containers that mount the socket, and each shared container that refuses a reader.
  *
  *     10.48.0.2,fd00::2 {"name":"shop-web-1","project":"shop","service":"web","labels":[["traefik.enable","true"]],"hidden":["+1k3x9a"],"ports":["80/tcp"]}
+ *     10.48.0.1,@hass {"name":"hass","borrows":"host","labels":[["traefik.enable","true"]],"ports":[]}
  *     ~reader,10.48.0.3,edge-traefik-1,traefik
  *     ~refusal,shop-web-1,10.48.4.2,edge-traefik-1,traefik
  *
@@ -31,6 +32,8 @@ export interface SharedContainer {
   readonly hidden?: readonly string[] | undefined
   readonly ports: readonly string[]
   readonly health?: string | undefined
+  /** Whose network the container uses, unless it has its own. On the host's, its addresses are the gateways. */
+  readonly borrows?: 'host' | 'container' | undefined
 }
 
 export interface Reader {
@@ -64,7 +67,9 @@ export function formatContainerLine({ addresses, ...facts }: SharedContainer): s
     .filter(isPort)
     .sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10))
     .slice(0, portsMax)
-  return `${addresses.map(({ text }) => text).join()} ${JSON.stringify({ ...facts, ports })}`
+  // A list has one line for each key.
+  const key = [...addresses.map(({ text }) => text), ...(facts.borrows ? [`@${facts.name}`] : [])]
+  return `${key.join()} ${JSON.stringify({ ...facts, ports })}`
 }
 
 /** Returns undefined for another kind of line, and for any line that could upset a client of Docker's API. */
@@ -73,7 +78,7 @@ export function parseContainerLine(line: string): SharedContainer | undefined {
   const addresses = key.split(',', 2).flatMap((text) => parseAddressFast(text) ?? [])
   if (addresses.length === 0) return undefined
   try {
-    const { name, project, service, labels, hidden, ports, health } = JSON.parse(
+    const { name, project, service, labels, hidden, ports, health, borrows } = JSON.parse(
       line.slice(key.length),
     )
     const isValid =
@@ -82,9 +87,20 @@ export function parseContainerLine(line: string): SharedContainer | undefined {
       labels.every(isLabel) &&
       (hidden ?? []).every((each: unknown) => typeof each === 'string') &&
       ports.every(isPort) &&
-      [undefined, 'starting', 'healthy', 'unhealthy'].includes(health)
+      [undefined, 'starting', 'healthy', 'unhealthy'].includes(health) &&
+      [undefined, 'host', 'container'].includes(borrows)
     return isValid
-      ? { addresses, name, project, service, labels, hidden, ports, health }
+      ? {
+          addresses,
+          name,
+          project,
+          service,
+          labels,
+          hidden,
+          ports,
+          health,
+          ...(borrows && { borrows }),
+        }
       : undefined
   } catch {
     // The text is not JSON, or a field is not a list.

@@ -1,8 +1,11 @@
 /** Decides which of this host's containers are shared, and says why others are not. */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
+import type { Workload } from '../../../core/addresses/workload.ts'
+import type { Address } from '../../../core/ip/address.ts'
 import { utf8LengthUpperBound } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
+import type { Borrower } from '../../offers.ts'
 import { formatContainerLine, isUnderPrefix, labelBytesMax, type SharedContainer } from './list.ts'
 import { digestOfHiddenKey, isForTraefik } from './traefik-constraints.ts'
 
@@ -22,9 +25,31 @@ const sharedStates = [undefined, 'starting', 'unhealthy']
 
 export function describeLocalContainer(
   leases: ContainerLeases,
+  rules: SharingRules,
+): LocalContainer | undefined {
+  // With isolation, a reused address is blocked for a while.
+  const addresses = leases.some(({ former }) => former) ? [] : leases.map(({ address }) => address)
+  return describe(leases[0].workload ?? {}, { addresses }, rules)
+}
+
+export const describeBorrower = (
+  { workload, addresses }: Borrower,
+  gateways: readonly Address[],
+  rules: SharingRules,
+): LocalContainer | undefined =>
+  describe(
+    workload,
+    addresses === 'host'
+      ? { addresses: gateways, borrows: 'host' }
+      : { addresses, borrows: 'container' },
+    rules,
+  )
+
+function describe(
+  workload: Workload,
+  place: Pick<SharedContainer, 'addresses' | 'borrows'>,
   { bootId, prefixes }: SharingRules,
 ): LocalContainer | undefined {
-  const [{ workload = {} }] = leases
   const { name = '', project, service, sharedLabels = [], ports = [], health, state } = workload
   // A label that may be the image's could be the one that protects the site, so the others must not go without it.
   const whole = prefixes.filter(
@@ -33,13 +58,9 @@ export function describeLocalContainer(
   const labels = sharedLabels.filter((label) =>
     whole.some((prefix) => isUnderPrefix(label, prefix)),
   )
-  // Docker's leases outlast a power cut. With isolation, a reused address is blocked for a while.
-  const isServing =
-    sharedStates.includes(state) &&
-    workload.bootId === bootId &&
-    leases.every((each) => !each.former)
-  if (labels.length === 0 || !isServing) return undefined
-  const addresses = leases.map(({ address }) => address)
+  // Docker's leases outlast a power cut.
+  const isServing = sharedStates.includes(state) && workload.bootId === bootId
+  if (labels.length === 0 || !isServing || place.addresses.length === 0) return undefined
   const { ownLabelKeys = [], otherLabelKeys = [], unsharedLabelKeys = [] } = workload
   const dropped = sharedLabels.filter((label) => !labels.includes(label)).map(([key]) => key)
   const hidden = isForTraefik({ labels })
@@ -50,7 +71,7 @@ export function describeLocalContainer(
           .map((key) => digestOfHiddenKey(key, 'other')),
       ]
     : []
-  const container = { addresses, name, project, service, labels, hidden, ports, health }
+  const container = { ...place, name, project, service, labels, hidden, ports, health }
   const fits = utf8LengthUpperBound(JSON.stringify(labels)) <= labelBytesMax
   return { ...container, line: fits ? formatContainerLine(container) : undefined }
 }
@@ -67,10 +88,8 @@ export function findLeftOut(
   )
 }
 
-export function findImageLabels(containers: readonly ContainerLeases[]): Problem[] {
-  const found = containers.flatMap(([{ workload }]) =>
-    workload?.unsharedLabelKeys ? workload : [],
-  )
+export function findImageLabels(workloads: readonly Workload[]): Problem[] {
+  const found = workloads.filter(({ unsharedLabelKeys }) => unsharedLabelKeys)
   if (found.length === 0) return []
   const labels = [...new Set(found.flatMap(({ unsharedLabelKeys = [] }) => unsharedLabelKeys))]
   return [{ code: 'labels-from-image', containers: found.map(({ name = '' }) => name), labels }]

@@ -4,6 +4,7 @@ import type { Label } from '../../../core/addresses/workload.ts'
 import type { Base } from '../../../core/agent/feature-state-machine.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
+import type { Borrower } from '../../offers.ts'
 import { asksForReader, type Reader, type Refusal, type SharedContainer } from './list.ts'
 import type { ConstrainedKeys } from './traefik-constraints.ts'
 
@@ -16,6 +17,8 @@ export interface DockerContainer {
   /** `container`: it shares the network of another container. */
   readonly network: 'host' | 'container' | 'own'
   readonly addresses: readonly string[]
+  /** True if SELinux confines the container, and so denies it the socket. */
+  readonly isConfined?: boolean
   /** Set for a Traefik that reads the socket. */
   readonly constrainedKeys?: ConstrainedKeys
 }
@@ -53,6 +56,7 @@ export const findMistakes = (readers: readonly DockerContainer[], base: Base): P
     const problem = { code: 'labels-reader-wrong', container: reader.name } as const
     if (reader.network === 'own' && !locate(reader, base))
       return [{ ...problem, mistake: 'network' }]
+    if (reader.isConfined) return [{ ...problem, mistake: 'selinux' }]
     return reader.mount === 'socket' ? [{ ...problem, mistake: 'mount' }] : []
   })
 
@@ -60,24 +64,32 @@ export function findUnattached(
   containers: readonly DockerContainer[],
   prefixes: readonly string[],
   base: Base,
+  borrowers: readonly Borrower[],
 ): Problem[] {
+  const isReachable = ({ workload, addresses }: Borrower, name: string) =>
+    workload.name === name && addresses.length > 0
   const names = containers
     .filter(({ labels }) => prefixes.some((prefix) => asksForReader(labels, prefix)))
-    .filter((each) => each.network !== 'own' || !locate(each, base))
+    .filter((each) =>
+      each.network === 'container'
+        ? !borrowers.some((one) => isReachable(one, each.name))
+        : !locate(each, base),
+    )
     .map(({ name }) => name)
   return names.length > 0 ? [{ code: 'labels-off-network', containers: names.sort() }] : []
 }
 
 /** A container of this host refuses the readers of a prefix if it admits none of them, on any port. */
 export function findRefusals(
-  { name, addresses, labels }: SharedContainer,
+  { name, addresses, labels, borrows }: SharedContainer,
   readersByPrefix: ReadonlyMap<string, readonly Reader[]>,
   { featureViews: { admittedPorts }, ipam }: Base,
 ): Refusal[] {
   const isAdmitted = ({ address: peer, name: caller }: Reader): boolean => {
     const server = addresses.find(({ family }) => family === peer.family)
     const isOwnHost = ipam.view().subnets.some(({ gateway }) => gateway.text === peer.text)
-    if (!server || !admittedPorts || isOwnHost || server.text === peer.text) return true
+    if (borrows === 'host' || !server || !admittedPorts || isOwnHost || server.text === peer.text)
+      return true
     return admittedPorts({ server, peer, node: parseAddress(caller) }).length > 0
   }
   return [...readersByPrefix]

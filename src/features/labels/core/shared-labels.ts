@@ -11,7 +11,7 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
 import type { Problem } from '../../../core/vocabulary/note.ts'
-import type { SharedLabelsView } from '../../offers.ts'
+import type { Borrower, SharedLabelsView } from '../../offers.ts'
 import { CatchUp } from './catch-up.ts'
 import { Directory, type ListedContainer } from './directory.ts'
 import {
@@ -20,13 +20,16 @@ import {
   formatRefusalLine,
   isUnderPrefix,
   labelListName,
+  parseContainerLine,
   type SharedContainer,
 } from './list.ts'
 import {
+  describeBorrower,
   describeLocalContainer,
   findImageLabels,
   findLeftOut,
   type LocalContainer,
+  type SharingRules,
 } from './local-containers.ts'
 import {
   type DockerContainer,
@@ -45,6 +48,8 @@ declare module '../../../core/vocabulary/event.ts' {
       | { readonly type: 'label-users-read'; readonly containers: readonly DockerContainer[] }
       /** Something that reads like Traefik follows the socket's events, and so may be one outside Docker. */
       | { readonly type: 'label-followers-changed'; readonly hasAny: boolean }
+      /** No agent has served the socket since the boot, so no proxy knows a container that it could lose. */
+      | { readonly type: 'label-socket-is-new' }
   }
 }
 
@@ -67,6 +72,8 @@ export type LabelsView = Pick<
   | 'selects'
   | 'containers'
   | 'isComplete'
+  | 'mayAnswer'
+  | 'isBesideTraefik'
   | 'nodesNotSharing'
   | 'constrainedKeys'
   | 'mayTraefikServe'
@@ -84,28 +91,46 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   readonly #directory: Directory
   readonly #readerTimer: Timer
   readonly #catchUp: CatchUp
+  readonly #rules: SharingRules
   readonly #describe: (leases: ContainerLeases) => LocalContainer | undefined
   #leases: readonly ContainerLeases[] | undefined
   #local: readonly LocalContainer[] = []
   /** Undefined until Docker has answered. */
   #inDocker: readonly DockerContainer[] | undefined
+  /** Undefined until Docker has answered. */
+  #borrowers: readonly Borrower[] | undefined
+  /** The borrowers of the last run, which serve until then. */
+  #formerBorrowers: readonly LocalContainer[]
+  /** The gateways for which the borrowers have been described. Undefined if they must be described again. */
+  #gateways: string | undefined
+  #isSocketNew = false
   #hasFollowers = false
   constrainedKeys: ConstrainedKeys = 'unknown'
   #linesAboutReaders: readonly string[] = []
 
   constructor(context: AgentContext, base: Base, prefixes: readonly string[]) {
     const rules = { bootId: context.config.bootId, prefixes }
+    this.#rules = rules
     this.prefixes = prefixes
     this.#context = context
     this.#base = base
     this.#describe = memoized((leases) => describeLocalContainer(leases, rules))
     this.#catchUp = new CatchUp(context, base)
     const { isHostGone } = this.#catchUp
-    this.#directory = new Directory({ cluster: base.cluster, selects: this.selects, isHostGone })
+    this.#directory = new Directory({
+      cluster: base.cluster,
+      selects: this.selects,
+      isHostGone,
+      isTrusted: (node) => !this.#isSocketNew || this.#catchUp.isCurrent(node),
+    })
     this.#readerTimer = context.createTimer('label-readers', () => this.#checkReaders())
     this.#list = base.lists.openOwnList(labelListName)
     // Other nodes tell by the list that this one shares labels.
     this.#list.isPublishedWhenEmpty = true
+    this.#formerBorrowers = allLinesOfList(this.#list.current).flatMap((line) => {
+      const container = parseContainerLine(line)
+      return container?.borrows ? { ...container, line } : []
+    })
     this.#directory.update(context.config.self, this.#list.current)
     base.lists.subscribe(labelListName, ({ node, after }) => {
       this.#directory.update(node, after)
@@ -123,6 +148,17 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
   /** False from the agent's start until it knows the containers of all hosts. A proxy drops what a list lacks. */
   get isComplete(): boolean {
     return this.#catchUp.isComplete
+  }
+
+  get mayAnswer(): boolean {
+    return this.isComplete || this.#isSocketNew
+  }
+
+  /** True if the container and all Traefiks here use this host's network, so that Traefik can call it on loopback. */
+  isBesideTraefik({ node, borrows }: ListedContainer): boolean {
+    if (borrows !== 'host' || node !== this.#context.config.self) return false
+    const proxies = this.#inDocker?.filter(({ constrainedKeys }) => constrainedKeys) ?? []
+    return proxies.length > 0 && proxies.every(({ network }) => network === 'host')
   }
 
   get nodesNotSharing(): string[] {
@@ -150,6 +186,17 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
       this.#hasFollowers = event.hasAny
       this.#readerTimer.dueIn(readerCheckDelayMs)
     }
+    if (event.type === 'label-socket-is-new') {
+      this.#isSocketNew = true
+      this.#formerBorrowers = []
+      this.#gateways = undefined
+      this.handleConditionsChange()
+    }
+    if (event.type === 'borrowers-read') {
+      this.#borrowers = event.borrowers
+      this.#gateways = undefined
+      this.#context.wake('leases')
+    }
     if (event.type !== 'label-users-read') return
     this.#inDocker = event.containers
     const all = event.containers.flatMap(({ constrainedKeys }) =>
@@ -176,16 +223,28 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
 
   flush(): void {
     const { containers, isUnreadable } = this.#base.ipam
+    const hasHostBorrower = this.#borrowers?.some(({ addresses }) => addresses === 'host')
+    const gateways = hasHostBorrower
+      ? this.#base.ipam.view().subnets.map(({ gateway }) => gateway)
+      : []
+    const gatewaysText = gateways.map(({ text }) => text).join()
     // Without its leases, the agent knows no better than the list of its last run.
-    if (containers !== this.#leases && !isUnreadable) {
+    if ((containers !== this.#leases || gatewaysText !== this.#gateways) && !isUnreadable) {
       this.#leases = containers
-      this.#local = containers.flatMap((leases) => this.#describe(leases) ?? [])
+      this.#gateways = gatewaysText
+      this.#local = [
+        ...containers.flatMap((leases) => this.#describe(leases) ?? []),
+        ...(this.#borrowers?.flatMap(
+          (each) => describeBorrower(each, gateways, this.#rules) ?? [],
+        ) ?? this.#formerBorrowers),
+      ]
       this.#publish()
       this.#readerTimer.dueIn(readerCheckDelayMs)
     }
-    const wasComplete = this.isComplete
+    const { isComplete, currentCount } = this.#catchUp
     this.#catchUp.update({ awaitsDocker: this.#undescribed.length > 0 })
-    if (this.isComplete !== wasComplete) this.handleTopologyChange()
+    if (this.isComplete !== isComplete || this.#catchUp.currentCount !== currentCount)
+      this.handleTopologyChange()
   }
 
   /** The addresses of Docker's containers, as long as Docker has not answered. */
@@ -220,7 +279,11 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
     this.#context.reportProblems(
       'labels',
       ...findLeftOut(this.#local, new Set(allLinesOfList(this.#list.current))),
-      ...findImageLabels(this.#leases ?? []),
+      ...findImageLabels(
+        [...(this.#leases ?? []).map(([lease]) => lease), ...(this.#borrowers ?? [])].map(
+          ({ workload = {} }) => workload,
+        ),
+      ),
     )
     if (added.length + removed.length === 0) return
     this.#directory.update(this.#context.config.self, this.#list.current)
@@ -229,8 +292,8 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
 
   #announceChange(): void {
     this.#readerTimer.dueIn(readerCheckDelayMs)
-    if (this.isComplete) this.#context.emitToFeatures({ type: 'shared-labels-changed' })
-    else this.#context.wake('leases')
+    if (this.mayAnswer) this.#context.emitToFeatures({ type: 'shared-labels-changed' })
+    if (!this.isComplete) this.#context.wake('leases')
   }
 
   #checkReaders(): void {
@@ -260,7 +323,7 @@ export class SharedLabels implements FeatureStateMachine, SharedLabelsView {
         containers: undescribed,
         why: 'no-docker',
       },
-      ...findUnattached(this.#inDocker ?? [], this.prefixes, base),
+      ...findUnattached(this.#inDocker ?? [], this.prefixes, base, this.#borrowers ?? []),
       ...findMistakes(local, base),
       ...this.#findWithheld(),
       ...describeRefusals([...refusals, ...ofOwnReaders]),

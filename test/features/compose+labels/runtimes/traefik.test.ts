@@ -245,7 +245,7 @@ test('one Traefik serves the containers of all hosts', (t) =>
         )
         assert.deepEqual(
           JSON.parse(targets).data.activeTargets.map(({ labels }: { labels: object }) => labels),
-          [{ instance: `${await addressOf(h2, 'app-api-1')}:80`, job: 'api' }],
+          [{ instance: `${await addressOf(h2, 'app-api-1')}:80`, job: 'api', host: h2.host.name }],
         )
         const client = 'docker -H unix:///run/starling/shared/labels/docker.sock'
         assert.doesNotMatch(await h1.sh(`${client} inspect app-api-1`), /hidden|config_files/)
@@ -289,6 +289,77 @@ test('one Traefik serves the containers of all hosts', (t) =>
       await h2.sh('docker rm -f internal scraped public')
     })
 
+    await t.test("a service may use another's network, or its host's", async () => {
+      const onPort = (name: string, port: number, network_mode: string, bind = '') => ({
+        network_mode,
+        command: ['sh', '-c', `trap exit TERM; httpd -f -p ${bind}${port} -h /www & wait`],
+        labels: {
+          ...labelsOf(name),
+          [`traefik.http.services.${name}.loadbalancer.server.port`]: `${port}`,
+        },
+      })
+      await using media = await new ProjectFolder('media', hosts).write({
+        services: {
+          vpn: { labels: { 'starling.allow': 'sites' } },
+          films: onPort('films', 81, 'service:vpn'),
+          music: onPort('music', 82, 'service:vpn'),
+          home: onPort('home', 83, 'host'),
+        },
+      })
+      await media.run(h2, 'up -d')
+      for (const name of ['films', 'music', 'home']) await waitUntilServed(name)
+      {
+        await using requests = await requestsFor('films')
+        await h2.sh('systemctl restart starling; docker stop media-music-1')
+        await eventually(h1, listShared, /^media-films-1 media-home-1 sites/)
+        await requests[Symbol.asyncDispose]()
+        assert.deepEqual(
+          requests.answers.filter(({ text }) => !text.startsWith('200 ')),
+          [],
+        )
+      }
+      await eventually(h2, 'starling status', /^OK(?!.*labels-off-network)/s)
+
+      await using near = await new ProjectFolder('near', hosts).write({
+        services: {
+          app: onPort('near', 84, 'host', '127.0.0.1:'),
+          proxy: {
+            ...traefik,
+            command: `${traefik.command} --entrypoints.web.address=:85`,
+            network_mode: 'host',
+            volumes: [socketMount],
+          },
+        },
+      })
+      await h1.sh('docker stop sites-traefik-1')
+      await near.run(h1, 'up -d')
+      await eventually(
+        h1,
+        'docker exec near-app-1 wget -qO- --header Host:near 127.0.0.1:85/cgi-bin/who',
+      )
+      await h1.sh('docker start sites-traefik-1')
+    })
+
+    await t.test(
+      'labels are shared although the image has gone before they were selected',
+      async () => {
+        await h2.sh(`docker import -c 'CMD sleep inf' -c 'LABEL vendor=x' stand-in.tar rebuilt
+        docker run -d --name orphan --network starling -l kuma.on=1 rebuilt`)
+        await eventually(h2, 'grep vendor /var/lib/starling/docker-labels')
+        await h2.sh(`docker stop -t 0 orphan; docker rmi -f rebuilt; docker start orphan
+        starling set shareLabels=traefik,prometheus,kuma`)
+        await eventually(h2, listShared, /orphan/)
+        await h2.sh('docker rm -f orphan')
+      },
+    )
+
+    await t.test('status says that the socket has too many clients', async () => {
+      await h2.sh(`/usr/lib/starling/bin/node -e "for (let at = 0; at < 300; at++)
+        net.connect('/run/starling/shared/labels/docker.sock').on('close', () => process.exit()).on('error', () => {})"`)
+      await adviceFor(h2, 'labels-socket-full')
+      await h2.sh('systemctl restart starling')
+    })
+
     await t.test('status names what is not shared, and readers that cannot work', async () => {
       await h2.sh(`docker import -c 'CMD sleep inf' -c 'LABEL traefik.enable=true' stand-in.tar labelled
         docker run -d --name inherits --network starling labelled
@@ -321,11 +392,18 @@ test('one Traefik serves the containers of all hosts', (t) =>
       },
     )
 
-    await t.test("both sites return after a power cut of Traefik's host", async () => {
-      await h1.boot()
-      await using requests = await requestsFor('web.example.com')
-      await waitForBothBackends(requests)
-    })
+    await t.test(
+      "Traefik's host serves its own site while it waits for the other after a power cut",
+      async () => {
+        await h2.host.disconnect()
+        await h1.boot()
+        await waitUntilServed('web.example.com')
+        assert.match(await h1.sh('starling status || true'), /waiting for the whole list/)
+        await h2.host.reconnect()
+        await using requests = await requestsFor('web.example.com')
+        await waitForBothBackends(requests)
+      },
+    )
 
     await t.test('a host that stops sharing leaves the list, and keeps no labels', async () => {
       await h2.sh('cd /run/starling/shared/labels; rm docker.sock; mkdir -p docker.sock/x')

@@ -234,6 +234,18 @@ test('the commands of Compose across two hosts', (t) =>
       })
     })
 
+    await t.test('a service may have a name that is too long for a file', async () => {
+      const name = 'long'.repeat(75)
+      await using shop = await new ProjectFolder('long', [h1, h2]).write({
+        services: { [name]: { networks: { default: { aliases: ['short'] } } }, client: {} },
+      })
+      await shop.run(h1, `up -d ${name}`)
+      await shop.run(h2, 'up -d client')
+      await eventually(h2, 'docker exec long-client-1 wget -qO- short/cgi-bin/who')
+      await shop.run(h1, `run --rm ${name} wget -qO- client/cgi-bin/who`)
+      assert.doesNotMatch(await shop.run(h1, 'up -d'), /Recreate/)
+    })
+
     await t.test('a signal reaches Compose once, whoever sends it', async () => {
       const command = [
         'sh',
