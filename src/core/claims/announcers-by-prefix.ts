@@ -7,8 +7,11 @@ import { sortedIndexOf } from '../records/sorted-node-ids.ts'
 
 export interface AnnouncedPrefix {
   readonly prefix: Prefix
-  /** In ascending order. */
-  readonly nodes: NodeId[]
+  /**
+   * In ascending order. The prefixes that only one node announces share their array. A longer one changes in place,
+   * because thousands of nodes may announce one prefix, and each copy would stay until a full collection.
+   */
+  nodes: NodeId[]
 }
 
 export class AnnouncersByPrefix {
@@ -36,17 +39,22 @@ export class AnnouncersByPrefix {
 
   update(origin: NodeId, change: { before: readonly Prefix[]; after: readonly Prefix[] }): void {
     for (const prefix of change.before) {
-      const nodes = this.#announced.get(prefix)?.nodes ?? []
-      const place = sortedIndexOf(origin, nodes)
-      if (nodes[place] === origin) nodes.splice(place, 1)
-      if (nodes.length === 0) this.#announced.delete(prefix)
+      const known = this.#announced.get(prefix)
+      const place = sortedIndexOf(origin, known?.nodes ?? [])
+      if (known?.nodes[place] !== origin) continue
+      if (known.nodes.length === 1) this.#announced.delete(prefix)
+      else known.nodes.splice(place, 1)
       if (place === 0) this.#markChanged(prefix)
     }
+    const alone = [origin]
     for (const prefix of change.after) {
-      const nodes = this.#announced.get(prefix)?.nodes
-      const place = sortedIndexOf(origin, nodes ?? [])
-      if (!nodes) this.#announced.set(prefix, { prefix, nodes: [origin] })
-      else if (nodes[place] !== origin) nodes.splice(place, 0, origin)
+      const known = this.#announced.get(prefix)
+      const place = sortedIndexOf(origin, known?.nodes ?? [])
+      if (!known) this.#announced.set(prefix, { prefix, nodes: alone })
+      else if (known.nodes[place] !== origin) {
+        if (known.nodes.length === 1) known.nodes = [...known.nodes]
+        known.nodes.splice(place, 0, origin)
+      }
       if (place === 0) this.#markChanged(prefix)
     }
   }

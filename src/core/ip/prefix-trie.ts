@@ -4,11 +4,13 @@
  */
 
 import { addressBitLength, type Family } from './address.ts'
-import { contains, type NumericPrefix, type Prefix, toNumericPrefix } from './prefix.ts'
+import type { NumericPrefix, Prefix } from './prefix.ts'
 
 interface TrieNode<V> {
-  readonly prefix: NumericPrefix
-  /** The value stored for `prefix`. Undefined if this trie node exists only as a branching point. */
+  /** The node stands for the first `length` bits of this key. A prefix of its own would double a branch's memory. */
+  readonly sample: NumericPrefix
+  readonly length: number
+  /** Undefined if this trie node exists only as a branching point. */
   value: V | undefined
   zero: TrieNode<V> | undefined
   one: TrieNode<V> | undefined
@@ -19,9 +21,9 @@ export class PrefixTrie<V> {
 
   get(key: Prefix): V | undefined {
     let node = this.#roots.get(key.family)
-    while (node && contains(node.prefix, key)) {
-      if (node.prefix.length === key.length) return node.value
-      node = bitAt(key, node.prefix.length) ? node.one : node.zero
+    while (node && covers(node, key)) {
+      if (node.length === key.length) return node.value
+      node = bitAt(key, node.length) ? node.one : node.zero
     }
     return undefined
   }
@@ -49,11 +51,8 @@ export class PrefixTrie<V> {
   /** Yields the values of all keys inside `key`, including itself, in ascending order. */
   *valuesWithin(key: Prefix): Generator<V> {
     let node = this.#roots.get(key.family)
-    while (node && !contains(key, node.prefix)) {
-      if (!contains(node.prefix, key)) return
-      node = bitAt(key, node.prefix.length) ? node.one : node.zero
-    }
-    if (node) yield* valuesOf(node)
+    while (node && node.length < key.length) node = bitAt(key, node.length) ? node.one : node.zero
+    if (node && commonPrefixLength(node.sample, key) === key.length) yield* valuesOf(node)
   }
 
   /** Yields the values of all keys that overlap `key`. */
@@ -77,9 +76,9 @@ export class PrefixTrie<V> {
   /** Yields the values of all stored prefixes that contain `key`, excluding `key` itself. */
   *#ancestorValues(key: Prefix): Generator<V> {
     let node = this.#roots.get(key.family)
-    while (node && node.prefix.length < key.length && contains(node.prefix, key)) {
+    while (node && node.length < key.length && covers(node, key)) {
       if (node.value !== undefined) yield node.value
-      node = bitAt(key, node.prefix.length) ? node.one : node.zero
+      node = bitAt(key, node.length) ? node.one : node.zero
     }
   }
 }
@@ -95,34 +94,35 @@ function* valuesOf<V>(root: TrieNode<V>): Generator<V> {
 }
 
 function insert<V>(node: TrieNode<V> | undefined, key: Prefix, value: V): TrieNode<V> {
-  const shared = node ? commonPrefixLength(node.prefix, key) : key.length
-  const top =
-    node?.prefix.length === shared
-      ? node
-      : createBranchNode(
-          shared === key.length ? key : toNumericPrefix(key.family, key.first, shared),
-          node,
-        )
+  const shared = node ? Math.min(node.length, commonPrefixLength(node.sample, key)) : key.length
+  const top = node?.length === shared ? node : createBranchNode(key, shared, node)
   if (shared === key.length) top.value = value
   else if (bitAt(key, shared)) top.one = insert(top.one, key, value)
   else top.zero = insert(top.zero, key, value)
   return top
 }
 
-function createBranchNode<V>(prefix: NumericPrefix, child: TrieNode<V> | undefined): TrieNode<V> {
-  const isOne = child !== undefined && bitAt(child.prefix, prefix.length)
+function createBranchNode<V>(
+  sample: NumericPrefix,
+  length: number,
+  child: TrieNode<V> | undefined,
+): TrieNode<V> {
+  const isOne = child !== undefined && bitAt(child.sample, length)
   const [zero, one] = isOne ? [undefined, child] : [child, undefined]
-  return { prefix, value: undefined, zero, one }
+  return { sample, length, value: undefined, zero, one }
 }
 
 function remove<V>(node: TrieNode<V>, key: Prefix): TrieNode<V> | undefined {
-  if (!contains(node.prefix, key)) return node
-  if (node.prefix.length === key.length) node.value = undefined
-  else if (bitAt(key, node.prefix.length)) node.one = node.one && remove(node.one, key)
+  if (!covers(node, key)) return node
+  if (node.length === key.length) node.value = undefined
+  else if (bitAt(key, node.length)) node.one = node.one && remove(node.one, key)
   else node.zero = node.zero && remove(node.zero, key)
   if (node.value !== undefined || (node.zero && node.one)) return node
   return node.zero ?? node.one
 }
+
+const covers = ({ sample, length }: TrieNode<unknown>, key: NumericPrefix): boolean =>
+  commonPrefixLength(sample, key) >= length
 
 function bitAt(key: NumericPrefix, index: number): boolean {
   const shift = addressBitLength(key.family) - 1 - index
@@ -133,6 +133,7 @@ function bitAt(key: NumericPrefix, index: number): boolean {
 
 function commonPrefixLength(a: NumericPrefix, b: NumericPrefix): number {
   const lengthMax = Math.min(a.length, b.length)
+  if (a.family === 4) return Math.min(lengthMax, Math.clz32(Number(a.first) ^ Number(b.first)))
   const difference = a.first ^ b.first
   if (difference === 0n) return lengthMax
   return Math.min(lengthMax, addressBitLength(a.family) - bitLength(difference))

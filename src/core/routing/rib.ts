@@ -41,6 +41,7 @@ export class Rib {
   readonly #routeCounts = { extra: 0, kept: 0 }
   /** The routes that were refused because `#routeLimit` was reached, in order of arrival. */
   readonly #routesOverLimit = new Map<string, SelectedRoute>()
+  /** Leaves out the refused announcements, because no change of this host can affect them. */
   readonly #trie = new PrefixTrie<Prefix>()
 
   constructor(
@@ -78,8 +79,9 @@ export class Rib {
     const home = selected && this.#homeOf(selected)
     if (former && this.#homeOf(former) !== home) this.#homeOf(former).delete(prefix.text)
     if (selected) home?.set(prefix.text, selected)
-    if (!selected) this.#trie.delete(prefix)
-    else if (!former) this.#trie.set(prefix, prefix)
+    const wasIndexed = former !== undefined && this.#homeOf(former) === this.#selected
+    if (home === this.#selected && !wasIndexed) this.#trie.set(prefix, prefix)
+    if (home !== this.#selected && wasIndexed) this.#trie.delete(prefix)
     return selected
   }
 

@@ -107,9 +107,23 @@ export function selectRoute(
   const { kind, origin, fault } = holder
   if (isOwn) return { prefix, kind, origin, name: record.name, outcome: { onBridge: true } }
   const outcome = fault
-    ? { refusal: fault.why, by: formatPrefixOwner(fault, (node) => announced.record(node)?.name) }
+    ? refusalFor(fault, announced)
     : evaluateRoute({ prefix, kind, record }, policy)
   return { prefix, kind, origin, name: record.name, outcome }
+}
+
+/** One broad prefix can be the reason for thousands of refusals, which then share one object. */
+const lastRefusals = new WeakMap<Prefix, { refusal: RouteRefusalReason; by: string }>()
+
+function refusalFor(
+  fault: ReasonToRejectAnnouncedPrefix,
+  announced: PrefixRoutingInfo,
+): SelectedRoute['outcome'] {
+  const by = formatPrefixOwner(fault, (node) => announced.record(node)?.name)
+  const last = lastRefusals.get(fault.of)
+  const outcome = last?.by === by && last.refusal === fault.why ? last : { refusal: fault.why, by }
+  lastRefusals.set(fault.of, outcome)
+  return outcome
 }
 
 interface DestinationNode {
