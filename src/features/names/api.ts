@@ -16,7 +16,7 @@ export const protoDefinition = {
 }
 
 export const rpcHandlers: Required<FeatureApi>['rpcHandlers'] = ({ agentControl }) => ({
-  Names: async () => ({ names: await toNameInfoList(agentControl.view()) }),
+  Names: async ({ name }) => ({ names: await toNameInfoList(agentControl.view(), name) }),
 })
 
 export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ names, ipam }) => {
@@ -26,18 +26,23 @@ export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ names, ipam
   return { dns: names ? { addresses, domain: clusterDomain, nameservers } : null }
 }
 
-async function toNameInfoList({ names, services, nodes, own }: AgentView): Promise<NameInfo[]> {
+async function toNameInfoList(
+  { names, services, nodes, own }: AgentView,
+  only: string,
+): Promise<NameInfo[]> {
   if (!names)
     throw new CallRefusedError('dns-off', 'this agent keeps no names: start it with --dns')
   const records = [own, ...nodes.map(({ record }) => record)]
   const nodeNames = new Map(records.map(({ origin, name }) => [origin, name]))
   const messages = await toArrayWithoutBlocking(
-    Iterator.from(names.all()).flatMap(({ names: all, addresses, node }) => {
-      return all.map((name) => {
-        const ofService = services?.addressesOf(name) ?? []
-        const texts = (ofService.length > 0 ? ofService : addresses).map(({ text }) => text)
-        return { name, addresses: texts, node, nodeName: nodeNames.get(node) ?? '' }
-      })
+    Iterator.from(names.all(only)).flatMap(({ names: all, addresses, node }) => {
+      return all
+        .filter((name) => !only || name === only)
+        .map((name) => {
+          const ofService = services?.addressesOf(name) ?? []
+          const texts = (ofService.length > 0 ? ofService : addresses).map(({ text }) => text)
+          return { name, addresses: texts, node, nodeName: nodeNames.get(node) ?? '' }
+        })
     }),
   )
   return messages.sort(

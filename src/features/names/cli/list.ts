@@ -8,7 +8,7 @@ import { formatShortList } from '../../../core/text/format-list.ts'
 import type { NameInfo } from '../proto/starling.ts'
 
 export const listNames = (options: CommonOptions): Promise<number> =>
-  callAndPrint(options, 'Names', {}, ({ names: all }) =>
+  callAndPrint(options, 'Names', { name: '' }, ({ names: all }) =>
     formatTableOrPlaceholder(formatTable(all, nameColumns), 'no container has a name'),
   )
 
@@ -35,8 +35,9 @@ export async function findContainer({
     )
   const full = written.toLowerCase().replace(/\.$/, '')
   const name = full.endsWith(`.${dns.domain}`) ? full.slice(0, -dns.domain.length - 1) : full
-  const { names } = await agent.call('Names', {}, mutatingCallTimeoutMs)
-  const [first, ...others] = names.filter((each) => each.name === name)
+  const fetchNames = async (only: string) =>
+    (await agent.call('Names', { name: only }, mutatingCallTimeoutMs)).names
+  const [first, ...others] = (await fetchNames(name)).filter((each) => each.name === name)
   if (first && others.length === 0) return { addresses: first.addresses }
   if (first) {
     const replicas = [first, ...others].map(
@@ -48,7 +49,7 @@ export async function findContainer({
   // The user may have typed a container's short name (`db`), so suggest the full names that include a project
   // (`db.shop`).
   const longer = new Set(
-    names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
+    (await fetchNames('')).map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
   )
   const fix =
     longer.size > 0

@@ -15,7 +15,9 @@ export interface DnsInfo {
   readonly nameservers: readonly string[]
 }
 
-export type NamesRequest = Readonly<Record<never, never>>
+export interface NamesRequest {
+  readonly name: string
+}
 
 export interface NamesResponse {
   readonly names: readonly NameInfo[]

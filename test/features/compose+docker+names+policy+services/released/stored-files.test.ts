@@ -104,7 +104,7 @@ async function askAgent(view: AgentView, { settings, features }: Opened) {
     claims: view.claims.map(toClaimInfo),
     peers: view.nodes.map(toPeerInfo),
     leases: toLeaseInfoList(view.ipam.leases(), view),
-    ...(view.names && (await namesHandlers(deps).Names?.({}, call))),
+    ...(view.names && (await namesHandlers(deps).Names?.({ name: '' }, call))),
     ...(await servicesHandlers(deps).Services?.({ name: '' }, call)),
     ...(view.policy && { policy: view.policy.containers.map(describePolicy) }),
     settings,
