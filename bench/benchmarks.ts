@@ -15,6 +15,7 @@ export const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'crowd-names': async () => (await import('./crowd-names.ts')).crowdNames,
   stalls: async () => (await import('./stalls.ts')).stalls,
   overlaps: async () => (await import('./overlaps.ts')).overlaps,
+  commands: async () => (await import('./commands.ts')).commands,
   survey: async () => (await import('./survey.ts')).survey,
   'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
   liveness: async () => (await import('./liveness.ts')).liveness,

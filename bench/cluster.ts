@@ -66,6 +66,9 @@ async function sweep(): Promise<void> {
   }
 }
 
+/** The settings that `starling up` writes for the firewall. Names have benchmarks of their own. */
+export const firewallOfUp = ['--masquerade', '--open-forward', '--allow-from', 'none']
+
 /** Three seeds, as the manual recommends. */
 export const seedOptions = (hosts: readonly LabHost[]): string[] =>
   hosts.slice(0, 3).flatMap(({ address }) => ['--seed', address])
@@ -79,7 +82,8 @@ export async function startAgents(
   const wanted = { places: hosts.length, routes: hosts.length - 1, protocol: owned }
   const complete = completion(observer, wanted)
   const startedAt = monotonicNow()
-  for (const host of hosts) await host.startAgent([...seedOptions(hosts), ...options], which)
+  for (const host of hosts)
+    await host.startAgent([...seedOptions(hosts), ...firewallOfUp, ...options], which)
   const ended = Promise.race(hosts.map((host) => agentEnded(host)))
   return { startedAt, completeAt: await Promise.race([complete, ended]) }
 }

@@ -6,6 +6,7 @@ import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { loadOrCreateIdentity } from '../src/adapters/store/identity.ts'
 import { subnetAt } from '../src/core/ip/pool.ts'
+import { firewallOfUp } from './cluster.ts'
 import { type CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
 
 const player = new URL('./crowd-player.ts', import.meta.url).pathname
@@ -57,7 +58,14 @@ export async function enlist(
   await loadOrCreateIdentity(join(host.directory, 'state'), () => keys.seed)
   // The seed is its neighbour on the ring.
   const seed = ['--seed', playedAddress(0)]
-  return [...seed, '--pool', pool.prefix.text, '--prefix-length', `${pool.subnetLength}`]
+  return [
+    ...seed,
+    ...firewallOfUp,
+    '--pool',
+    pool.prefix.text,
+    '--prefix-length',
+    `${pool.subnetLength}`,
+  ]
 }
 
 /** Figures count only for an agent that takes the played nodes for a healthy cluster. */

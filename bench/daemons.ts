@@ -11,7 +11,7 @@ import { ip } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { withDescendants } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
-import { owned, program, removeBridge } from './cluster.ts'
+import { firewallOfUp, owned, program, removeBridge } from './cluster.ts'
 
 export interface Daemons {
   readonly name: string
@@ -45,7 +45,7 @@ export const starling: Daemons = {
   prepare: async () => undefined,
   start: async (hosts) => {
     const seed = hosts[0]?.address ?? ''
-    for (const host of hosts) await host.startAgent(['--seed', seed], program)
+    for (const host of hosts) await host.startAgent(['--seed', seed, ...firewallOfUp], program)
   },
   stop: async (hosts) => {
     await Promise.all(hosts.map((host) => host.stopAgent()))

@@ -13,6 +13,7 @@ import type { Lab } from '../simulations/lab/lab.ts'
 import { kill } from '../simulations/lab/leftovers.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { runAllowingFailure } from '../simulations/lab/programs.ts'
+import { firewallOfUp } from './cluster.ts'
 import {
   addContainer,
   addDockerRules,
@@ -29,7 +30,7 @@ export type Hosts = ByHost<LabHost>
 /** The settings that `starling up` writes, plus an IPv6 pool. Forwarding of DNS is off, because the lab has no resolver. */
 const flagsOfUp = [
   ...['--pool', '10.48.0.0/12', '--pool', 'fd00:10::/48'],
-  ...['--masquerade', '--open-forward', '--allow-from', 'none'],
+  ...firewallOfUp,
   ...['--dns', '--dns-resolver', 'none'],
 ]
 

@@ -114,7 +114,7 @@ function count(kernel: Kernel): Counted {
         counted.lookups += questions.length
         return kernel.lookUpEffectiveRoutes(questions)
       },
-      locateUplink: (subnets) => kernel.locateUplink(subnets),
+      locateUplink: (query) => kernel.locateUplink(query),
       configureBridge: (bridge) => kernel.configureBridge(bridge),
       configureTunnel: (tunnel) => kernel.configureTunnel(tunnel),
       configureWireguard: (wanted) => kernel.configureWireguard(wanted),

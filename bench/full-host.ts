@@ -11,7 +11,7 @@ import {
   preciseCpuTimeMs,
 } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure, type Report } from './benchmark.ts'
-import { noObserver, seedOptions, withCluster } from './cluster.ts'
+import { firewallOfUp, noObserver, seedOptions, withCluster } from './cluster.ts'
 import { wellOff } from './crowd-players.ts'
 
 const features = ['--dns', '--dns-resolver', 'none', '--isolate', 'projects']
@@ -92,7 +92,10 @@ async function withPair(
   const figures = await withCluster(2, async ({ hosts }) => {
     const [sender, receiver] = hosts as [LabHost, LabHost]
     for (const host of hosts)
-      await host.startAgent([...seedOptions(hosts), ...features, ...pools], program)
+      await host.startAgent(
+        [...seedOptions(hosts), ...firewallOfUp, ...features, ...pools],
+        program,
+      )
     for (const host of hosts) await wellOff(host)
     const containers = await Containers.on(sender)
     const startSome = (count: number) =>

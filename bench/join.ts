@@ -7,6 +7,7 @@ import { type Benchmark, figure } from './benchmark.ts'
 import {
   type Cluster,
   everywhere,
+  firewallOfUp,
   noObserver,
   seedOptions,
   startAgents,
@@ -68,7 +69,7 @@ async function joined(
   const routed = everywhere(observer, { type: 'added', destination, places: hosts.length })
   const startedAt = monotonicNow()
   const wallMs = Date.now()
-  await newcomer.startAgent(seedOptions(hosts), program)
+  await newcomer.startAgent([...seedOptions(hosts), ...firewallOfUp], program)
   const routedMs = Math.max(...(await routed).values()) - startedAt
   await newcomer.waitForNote('claim-confirmed')
   return { routedMs, steps: steps.map(([code]) => since(wallMs, newcomer, code)) }

@@ -12,7 +12,7 @@ import type { NodeRecord } from '../src/core/records/record.ts'
 import type { StoredContainerLists } from '../src/core/vocabulary/effect.ts'
 import { createEntrySigner, keyPairFromSeed } from '../src/wire/signature.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
-import { type Cluster, noObserver, startAgents, withCluster } from './cluster.ts'
+import { type Cluster, firewallOfUp, noObserver, startAgents, withCluster } from './cluster.ts'
 import { recordOf, seedOf } from './records.ts'
 
 const reader = 'its reader'
@@ -50,8 +50,8 @@ export const memory: Benchmark = async ({ quick, print, program }) => {
   }
 }
 
-/** The pool of the invented records. */
-export const agentPool = ['--pool', '172.16.0.0/12', '--prefix-length', '24']
+/** The settings of `up`, with the pool of the invented records. */
+export const agentPool = [...firewallOfUp, '--pool', '172.16.0.0/12', '--prefix-length', '24']
 
 interface Taken {
   readonly agent: ReturnType<typeof memoryMb>

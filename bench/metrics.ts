@@ -6,7 +6,7 @@ import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import { noObserver, program, wipe, withCluster } from './cluster.ts'
+import { firewallOfUp, noObserver, program, wipe, withCluster } from './cluster.ts'
 
 const port = 7_872
 const scrapeSeconds = 15
@@ -66,7 +66,7 @@ async function start(
   const seed = hosts[0]?.address ?? ''
   for (const [index, host] of hosts.entries()) {
     const listen = isScraped(index) ? ['--metrics-listen', `127.0.0.1:${port}`] : []
-    await host.startAgent(['--seed', seed, ...listen], program)
+    await host.startAgent(['--seed', seed, ...firewallOfUp, ...listen], program)
   }
   for (const host of hosts) await host.waitForNote('claim-confirmed', { timeoutMs: 60_000 })
   return hosts.filter((_, index) => isScraped(index)).map(scrape)

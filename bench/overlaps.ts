@@ -5,7 +5,7 @@ import { startAgentWithDns } from '../simulations/lab/dns.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { cpuTimeMs } from '../simulations/lab/processes.ts'
+import { cpuTimeMs, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, withCluster } from './cluster.ts'
 import { announcedNetwork, CrowdNodes, type Latecomers, nameOf } from './crowd-nodes.ts'
@@ -40,10 +40,7 @@ async function measure(
   const nodes = new CrowdNodes({ size, names: 1, latecomers })
   print(what)
   await using players = await startPlayers(hosts, nodes, 1)
-  const settings = [
-    ...['--dns-resolver', 'none', '--masquerade', '--open-forward'],
-    ...['--accept-prefixes', announcedNetwork.text],
-  ]
+  const settings = [...['--dns-resolver', 'none'], ...['--accept-prefixes', announcedNetwork.text]]
   await startAgentWithDns(host, [...(await enlist(host, nodes)), ...settings], program)
   await host.waitForNote('claim-confirmed', { timeoutMs: patienceMs })
   await wellOff(host)
@@ -64,6 +61,7 @@ async function measure(
     return status.nodes === size && status.convergence.kernelEqual
   }
   const before = { at: monotonicNow(), cpuMs: cpuTimeMs(host.agentPid ?? 0) }
+  const rssBeforeMb = memoryMb(host.agentPid ?? 0).rss
   players.send('arrival')
   await until('the agent has all routes', isDone, patienceMs, { pauseMs: 500 })
   const tookMs = monotonicNow() - before.at
@@ -75,6 +73,7 @@ async function measure(
   return [
     figure(`${what}: until all routes are right`, 'ms', [tookMs]),
     figure('  CPU of the agent', 'ms', [cpuMs]),
+    figure('  more RSS, 15 s later', 'MB', [memoryMb(host.agentPid ?? 0).rss - rssBeforeMb]),
     figure('  slowest lookup', 'ms', [longestMs.lookup], { goal }),
     figure('  slowest status', 'ms', [longestMs.status], { goal }),
   ]

@@ -81,7 +81,8 @@ async function cpuOf(host: LabHost, client: ApiClient, forMs: number): Promise<n
 
 /** Resolves when the first data has arrived. */
 async function refresh({ namespace }: LabHost): Promise<ChildProcess> {
-  const script = `require('node:http').get('http://127.0.0.1:${port}/api/watch', (r) => { r.once('data', () => console.log('sees')); r.resume() })`
+  const script = `for (let version = ''; ; await new Promise((resolve) => setTimeout(resolve, 1000)))
+    console.log(version = (await (await fetch('http://127.0.0.1:${port}/api/updates?since=' + version)).json()).version)`
   const words = ['netns', 'exec', namespace, process.execPath, '-e', script]
   const child = spawn('ip', words, { stdio: ['ignore', 'pipe', 'inherit'] })
   await once(child.stdout, 'data')

@@ -5,7 +5,7 @@ import { monotonicNow, type RouteObserver } from '../simulations/lab/observer.ts
 import { until } from '../simulations/lab/poll.ts'
 import { cpuTimeMs, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import { type Cluster, noObserver, owned, subnetOf, withCluster } from './cluster.ts'
+import { type Cluster, firewallOfUp, noObserver, owned, subnetOf, withCluster } from './cluster.ts'
 
 /** How many hosts start at a time while the cluster grows. */
 const step = 8
@@ -29,7 +29,8 @@ export const scale: Benchmark = async ({
   const figures = await withCluster(count, async (cluster) => {
     const { hosts } = cluster
     const kernels = new Kernels(cluster.observer, count)
-    const start = (host: LabHost) => host.startAgent(['--seed', hosts[0]?.address ?? ''], program)
+    const start = (host: LabHost) =>
+      host.startAgent(['--seed', hosts[0]?.address ?? '', ...firewallOfUp], program)
     const growthMs = await timed(async () => {
       for (let size = 0; size < count; size += step) {
         const grown = hosts.slice(0, size + step)

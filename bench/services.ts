@@ -15,6 +15,7 @@ import { memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import {
   type Cluster,
+  firewallOfUp,
   noObserver,
   program,
   seedOptions,
@@ -86,7 +87,10 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
   await dockerd.createMountNamespace()
   await startAgents(cluster, program)
   await host.stopAgent()
-  await host.startAgent([...seedOptions(cluster.hosts), ...optionsFor(dockerd)], program)
+  await host.startAgent(
+    [...seedOptions(cluster.hosts), ...firewallOfUp, ...optionsFor(dockerd)],
+    program,
+  )
   await wellOff(host)
   return measureStops(dockerd, cluster.hosts, rounds)
 }

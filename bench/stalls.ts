@@ -38,7 +38,7 @@ async function measure(
   const nodes = new CrowdNodes({ size, names: 25, outages })
   print(`one agent among ${size} nodes, with 200 lookups and 25 ADDs a second`)
   await using players = await startPlayers(hosts, nodes, 1)
-  const settings = ['--dns-resolver', 'none', '--masquerade']
+  const settings = ['--dns-resolver', 'none']
   await startAgentWithDns(host, [...(await enlist(host, nodes)), ...settings], program)
   await host.waitForNote('claim-confirmed', { timeoutMs: 120_000 })
   await wellOff(host)

@@ -17,6 +17,7 @@ import {
   runLine,
   startContainers,
 } from './swarm-hosts.ts'
+import { timeForming } from './swarm-join.ts'
 import { answered, namesKnown, timeNewNames } from './swarm-names.ts'
 import { cpuTimes, rates } from './swarm-traffic.ts'
 
@@ -25,6 +26,8 @@ export const swarm: Benchmark = async (options) => {
   const lacking = isThere('iperf3') ? await installRuntimes() : 'this machine lacks iperf3'
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const sizes = quick ? { rounds: 1, seconds: 1 } : { rounds: 25, seconds: 1 }
+  print('four hosts form their clusters')
+  const forming = await timeForming(quick ? 1 : 5)
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()
@@ -35,6 +38,7 @@ export const swarm: Benchmark = async (options) => {
     print(`traffic and new containers, ${sizes.rounds} rounds in turns`)
     const ends = { ...containers, hosts: await endpointsOf(hosts.swarm) }
     const figures = [
+      ...forming,
       ...(await rates(ends, sizes)),
       ...(await cpuTimes(ends, sizes)),
       ...(await timeNewNames(hosts, containers, sizes.rounds)),

@@ -32,7 +32,7 @@ const figureCounts: ReadonlyMap<string, number> = new Map([
   ['join', 7],
   ['scale', 14],
   ['crowd', 4],
-  ['overlaps', 8],
+  ['overlaps', 10],
   ['labels', 6],
 ])
 
