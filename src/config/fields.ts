@@ -256,7 +256,7 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   }),
   interface: defineOptionalSetting(interfaceNameParser, {
     value: 'name',
-    defaultText: 'the interface that reaches the seeds',
+    defaultText: 'the interface that reaches the seeds, or else has the default route',
     about: 'Interface whose addresses other hosts use as next hop.',
     bounds: 'an interface name that differs from the setting bridge',
   }),
@@ -297,7 +297,8 @@ const hostNetworkSettings = assignSettingsToGroup('Host network', {
   protocol: defineScalarSetting(integerParser(1, 255), {
     default: ['83'],
     about: 'Route protocol number of our routes. The agent may remove any route that has it.',
-    tradeOffs: 'Before a change, run starling purge: routes with the old number stay.',
+    tradeOffs:
+      'starling up and set remove the routes with the old number. Before any other change, run starling purge.',
     bounds: '1 to 255, none that the kernel or a known routing daemon uses',
     sharedViaInvitation: 'optional',
     isResourceLocation: true,

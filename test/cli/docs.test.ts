@@ -61,6 +61,8 @@ before(async () => {
       nodesNotSharing: ['h9'],
       constrainedKeys: [],
       mayTraefikServe: () => true,
+      mayAnswer: true,
+      isBesideTraefik: () => false,
     },
     own,
   }
