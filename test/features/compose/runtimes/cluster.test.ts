@@ -255,7 +255,7 @@ test('one host runs a project on three', (t) =>
       await shop.run(h1, '--cluster up -d --scale web=2 --yes')
       await h2.sh('docker rm -f later-web-1')
       await shop.run(h1, '--cluster up -d --scale web=2')
-      await eventually(h1, `curl -sf ${h2.host.address}:8001/cgi-bin/who`)
+      await eventually(h1, `docker run --rm stand-in wget -qO- ${h2.host.address}:8001/cgi-bin/who`)
     })
 
     await t.test('jobs, pauses and signals work on another host', async () => {
