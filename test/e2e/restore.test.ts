@@ -147,7 +147,8 @@ test('an agent without a settings file goes on requiring encryption after a rest
   withLab('still-required', async (lab) => {
     const hosts = [await lab.addHost(), await lab.addHost()]
     const [a, b] = hosts as [LabHost, LabHost]
-    const plain = ['--seed', a.address]
+    // A host that is its own only seed would not wait for the other, and would take the second step alone.
+    const plain = ['--seed', a.address, '--seed', b.address]
     const staged = [...plain, '--encrypt', 'required', '--staged', 'encrypt']
     const waitingSettings = async () => (await until('the agent answers', () => statusOf(a))).staged
     await b.startAgent(plain)
