@@ -144,7 +144,8 @@ export class BridgeConfigurator {
    * The order matters:
    * 1. Add new addresses, because a link that loses its last IPv4 address also loses its routes.
    * 2. Remove obsolete addresses. The kernel also removes their secondary addresses.
-   * 3. Add the new addresses that step 2 would have removed as secondaries.
+   * 3. Add the new addresses that step 2 would have removed as secondaries, which in IPv4 have the same length. IPv6
+   *    refuses one address with two lengths.
    */
   async #reconcileAddresses(
     wanted: DesiredBridgeState,
@@ -156,7 +157,11 @@ export class BridgeConfigurator {
     const isHeld = (each: AddressWithLength) =>
       addresses.some((one) => one.ifindex === ifindex && isSameAddressAndPrefixLength(each, one))
     const mustWait = (each: AddressWithLength) =>
-      obsolete.some((one) => overlaps(networkOf(one), networkOf(each)))
+      obsolete.some(
+        (one) =>
+          overlaps(networkOf(one), networkOf(each)) &&
+          (each.address.family === 6 || one.length === each.length),
+      )
     const missing = ifindex === 0 ? [] : wanted.addresses.filter((each) => !isHeld(each))
     const add = async (each: AddressWithLength) => this.#writeAddress('add', ifindex, each)
     for (const each of missing) if (!mustWait(each)) await add(each)

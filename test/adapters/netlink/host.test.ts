@@ -86,6 +86,21 @@ function bridges(): void {
     assert.match(await ip('-4 -oneline address show dev starling0'), /172.16.8.2\/22/)
   })
 
+  test('a bridge whose only address gets another length keeps its routes', async () => {
+    assert.equal(await configure(), undefined)
+    await ip('route add 172.16.4.9/32 dev starling0')
+    const address = parseAddressOrThrow('172.16.4.1')
+    const outcome = await host.kernel.configureBridge({
+      name: 'starling0',
+      addresses: [{ address, length: 32 }],
+      former: [{ link: 'starling0', address, length: 22 }],
+      answers: disabledNeighbourProxyConfig,
+    })
+    assert.equal(outcome, undefined)
+    assert.match(await ip('-4 -brief address show dev starling0'), / [A-Z]+ +172\.16\.4\.1\/32\s*$/)
+    assert.match(await ip('route show dev starling0'), /^172\.16\.4\.9 /)
+  })
+
   test('a bridge answers only for the addresses that it is told', async () => {
     const answering = (proxyConfig: NeighbourProxyConfig) =>
       host.kernel.configureBridge({
