@@ -9,7 +9,6 @@ import { runInNamespace } from '../simulations/lab/iproute.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { readProto } from '../src/api/read-proto.ts'
 import { buildGrpcServiceDefinition, findGrpcMethodOrThrow } from '../src/api/service.ts'
-import type { RpcMethods } from '../src/wire/proto/starling.ts'
 import { type Benchmark, type BenchmarkOptions, figure } from './benchmark.ts'
 import { type Cluster, noObserver, withCluster } from './cluster.ts'
 import { CrowdNodes, nameOf, serviceAddressOf } from './crowd-nodes.ts'
@@ -56,16 +55,15 @@ async function measure({ hosts }: Cluster, size: number, options: BenchmarkOptio
     )
   const samples = new Map<string, number[]>()
   await host.withApi(async (api) => {
-    const call = <Name extends keyof RpcMethods>(
-      name: Name,
-      request: Partial<RpcMethods[Name][0]> = {},
-    ): Work => [name, () => api.call(name, request as RpcMethods[Name][0], 30_000)]
+    // Untyped, because the benchmarks must compile without the features that have some of these calls.
+    const call = (name: string, request = {}): Work => [
+      name,
+      () => api.call(name as never, request as never, 30_000),
+    ]
     const all = [
       ...commandLines.map((line): Work => [`starling ${line}`, () => run(line)]),
-      ...(['Status', 'Claims', 'Routes', 'Peers', 'Names', 'Services'] as const).map((n) =>
-        call(n),
-      ),
-      ...(['Policy', 'Leases', 'Events', 'Settings', 'Resync'] as const).map((n) => call(n)),
+      ...['Status', 'Claims', 'Routes', 'Peers', 'Names', 'Services'].map((name) => call(name)),
+      ...['Policy', 'Leases', 'Events', 'Settings', 'Resync'].map((name) => call(name)),
       call('Explain', { address: serviceAddressOf(3) }),
       call('ExplainPrefix', { prefix: '172.16.0.0/14' }),
       call('ExplainNode', { node: 'node-7' }),

@@ -2,16 +2,21 @@
 
 import { eth0AddressIn } from '../simulations/lab/iproute.ts'
 import { Lab } from '../simulations/lab/lab.ts'
-import { ComposeLab } from '../test/features/compose/runtimes/hosts.ts'
-import type { DockerHost } from '../test/runtimes/docker-host.ts'
+import { DockerHost, makePackageAndImage } from '../test/runtimes/docker-host.ts'
 import { type Figure, figure } from './benchmark.ts'
 
 export async function timeForming(rounds: number): Promise<Figure[]> {
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   await using _lab = { [Symbol.asyncDispose]: () => lab.down() }
   await lab.up()
-  await using site = await ComposeLab.create(lab)
-  const bootTwo = async () => [await site.boot('ufw', 5), await site.boot('ufw', 5)] as const
+  const files = await makePackageAndImage(lab)
+  await using hosts = new AsyncDisposableStack()
+  const boot = async () => {
+    const host = await DockerHost.createOn(await lab.addHost(), files, 'ufw')
+    await hosts.adopt(host, () => host.remove()).boot()
+    return host
+  }
+  const bootTwo = async () => [await boot(), await boot()] as const
   const ours = await bootTwo()
   const theirs = await bootTwo()
   for (const host of [...ours, ...theirs]) await host.sh('ufw disable')

@@ -77,6 +77,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/e2e/key-advice.test.ts', 13],
   ['test/runtimes/host-changes/sequences.test.ts', 9],
   ['test/features/docker/e2e/docker.test.ts', 11],
+  ['test/e2e/cloned-hosts.test.ts', 11],
   ['test/runtimes/firewalls.test.ts', 10],
   ['test/features/compose/runtimes/second-day.test.ts', 11],
   ['test/features/fast-path+policy+services/e2e/pods.test.ts', 3],

@@ -6,7 +6,6 @@ import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
 import type { Change, Entry, Undo } from './changes/entry.ts'
-import type { CommonOptions } from './session.ts'
 import type { StepReporter } from './step-reporter.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
@@ -41,8 +40,8 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
 export type RuntimeSetupPlan =
   | {
       readonly command: readonly string[]
-      /** Runs the command in this process, which saves a start of Node. It prints only through `options.output`. */
-      run?(options: CommonOptions): Promise<number>
+      /** Runs the command in this process, which saves a start of Node. It prints only through `output`. */
+      run?(output: Pick<Console, 'log' | 'error'>): Promise<number>
       readonly entries?: readonly Entry[]
       /** `networks` for what only a running agent can remove. */
       readonly area?: 'networks'

@@ -61,10 +61,13 @@ test('without any feature, the rest compiles and the demo routes', async () => {
   assert.match(stdout, /starling ip allocate[\s\S]*All of it was seen/)
 })
 
-/** Deletes the features' folders, their tests, and their lines in the list of features. */
+/** Deletes the features' folders, their tests, the benchmark that builds on those, and their lines in the lists. */
 function deleteFeatures(): void {
   for (const folder of globSync('{src,test}/features/*/', { cwd: copy }))
     rmSync(join(copy, folder), { recursive: true })
+  rmSync(join(copy, 'bench/stack.ts'))
+  const benchmarks = join(copy, 'bench/benchmarks.ts')
+  writeFileSync(benchmarks, readFileSync(benchmarks, 'utf8').replace(/^ {2}stack: .*\n/m, ''))
   const list = join(copy, 'src/features/features.ts')
   const names = features.map((folder) => folder.replaceAll('-', ''))
   const line = new RegExp(`^(import \\{ |  )(${names.join('|')})Feature\\b.*\\n`, 'gim')

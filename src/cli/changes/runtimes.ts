@@ -9,7 +9,7 @@ import { errorMessageOf } from '../../ports/errors.ts'
 import { SerialQueue } from '../../ports/serial-queue.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { ContainerRuntime, RuntimeSetupPlan } from '../runtime.ts'
-import { type CommonOptions, exitCode } from '../session.ts'
+import { exitCode } from '../session.ts'
 import type { StepWork } from '../step-reporter.ts'
 import type { Host } from './area.ts'
 import type { Journal } from './journal.ts'
@@ -29,7 +29,7 @@ export async function findRuntimes(
 /** Runs each runtime's set-up command and reports the result. Returns the exit code. */
 export async function setUpContainerRuntimes(
   runtimes: readonly DetectedRuntime[],
-  { loaded, steps, features }: Host,
+  { loaded, steps }: Host,
   journal: Journal,
 ): Promise<number> {
   const commands = runtimes.filter((each) => 'command' in each)
@@ -41,9 +41,7 @@ export async function setUpContainerRuntimes(
   const results = new Map(
     (steps.isDryRun ? [] : commands).map(({ runtime, command, run, area = 'plugins' }) => [
       runtime,
-      queue.runFor(area, () =>
-        run ? runHere(run, { socket, features }) : runChild(command, socket),
-      ),
+      queue.runFor(area, () => (run ? runHere(run) : runChild(command, socket))),
     ]),
   )
   let code: number = exitCode.success
@@ -68,14 +66,11 @@ interface Outcome {
 }
 
 async function runHere(
-  run: (options: CommonOptions) => Promise<number>,
-  options: CommonOptions,
+  run: (output: Pick<Console, 'log' | 'error'>) => Promise<number>,
 ): Promise<Outcome> {
   const lines: string[] = []
   const add = (line: string) => void lines.push(line)
-  const code = await run({ ...options, output: { log: add, error: add } }).catch((thrown) =>
-    add(errorMessageOf(thrown)),
-  )
+  const code = await run({ log: add, error: add }).catch((thrown) => add(errorMessageOf(thrown)))
   return { isDone: code === exitCode.success, text: toOneLine(lines.join('\n')) }
 }
 

@@ -66,7 +66,13 @@ async function planSetup(config: Config): Promise<RuntimeSetupPlan | false> {
     const isUsual = process.env.DOCKER_HOST || host === 'unix:///run/docker.sock'
     return {
       command: ['docker', 'network', name, ...(isUsual ? [] : ['--docker-host', host])],
-      run: (options) => createDockerNetwork(name, { ...options, dockerHost: host }),
+      run: (output) =>
+        createDockerNetwork(name, {
+          socket: config.socket,
+          features: [],
+          output,
+          dockerHost: host,
+        }),
       area: 'networks',
       entries:
         !own || isAsStarlingCreatesIt(own)

@@ -120,6 +120,12 @@ test('the lists of a full host', (t) =>
 
     await t.test('stay whole through its upgrade, which breaks no call', async () => {
       await restart(link)
+      // The released agent has left no resolver behind. The first response of the new one must be right.
+      const { answers, output } = await until('the resolver responds', async () => {
+        const result = await dig(web, '169.254.83.53', 'db.shop.starling.internal')
+        return result.status !== '' && result
+      })
+      assert.deepEqual(answers, [service], output)
       await waitForWholeLists()
     })
   }))
