@@ -117,7 +117,7 @@ spec:
       initContainers:
         # Installs only the plugin. With a network configuration, the node would become ready before the agent is.
         - name: cni-plugin
-          image: &image starling:0.5.0
+          image: &image starling:0.6.0
           args: [cni, install, --plugin-only, --bin-dir, /opt/cni/bin]
           securityContext:
             allowPrivilegeEscalation: false
