@@ -4,11 +4,11 @@
  */
 
 import { addressBitLength, type Family } from './address.ts'
-import type { NumericPrefix, Prefix } from './prefix.ts'
+import type { Prefix } from './prefix.ts'
 
 interface TrieNode<V> {
   /** The node stands for the first `length` bits of this key. A prefix of its own would double a branch's memory. */
-  readonly sample: NumericPrefix
+  readonly sample: Prefix
   readonly length: number
   /** Undefined if this trie node exists only as a branching point. */
   value: V | undefined
@@ -103,7 +103,7 @@ function insert<V>(node: TrieNode<V> | undefined, key: Prefix, value: V): TrieNo
 }
 
 function createBranchNode<V>(
-  sample: NumericPrefix,
+  sample: Prefix,
   length: number,
   child: TrieNode<V> | undefined,
 ): TrieNode<V> {
@@ -121,17 +121,17 @@ function remove<V>(node: TrieNode<V>, key: Prefix): TrieNode<V> | undefined {
   return node.zero ?? node.one
 }
 
-const covers = ({ sample, length }: TrieNode<unknown>, key: NumericPrefix): boolean =>
+const covers = ({ sample, length }: TrieNode<unknown>, key: Prefix): boolean =>
   commonPrefixLength(sample, key) >= length
 
-function bitAt(key: NumericPrefix, index: number): boolean {
+function bitAt(key: Prefix, index: number): boolean {
   const shift = addressBitLength(key.family) - 1 - index
   // An IPv4 address fits in a number, so shift it as one. Shifting a bigint would allocate on every call.
   if (key.family === 4) return ((Number(key.first) >>> shift) & 1) === 1
   return ((key.first >> BigInt(shift)) & 1n) === 1n
 }
 
-function commonPrefixLength(a: NumericPrefix, b: NumericPrefix): number {
+function commonPrefixLength(a: Prefix, b: Prefix): number {
   const lengthMax = Math.min(a.length, b.length)
   if (a.family === 4) return Math.min(lengthMax, Math.clz32(Number(a.first) ^ Number(b.first)))
   const difference = a.first ^ b.first

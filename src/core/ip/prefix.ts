@@ -3,34 +3,23 @@
 import { Validator } from 'ip-num/dist/src/Validator.js'
 import { type Address, address, addressBitLength, type Family, parseAddress } from './address.ts'
 
-/**
- * A `Prefix` without the `text` field. Omitting it saves memory, because the string is larger than all the other
- * fields.
- */
-export interface NumericPrefix {
+export interface Prefix {
   readonly family: Family
   readonly first: bigint
   readonly last: bigint
   /** Number of leading bits: 22 in 172.16.0.0/22. */
   readonly length: number
-}
-
-export interface Prefix extends NumericPrefix {
   /** Canonical text; equal prefixes have equal text, so it serves as the key in maps. */
   readonly text: string
 }
 
 /** Returns the prefix of `length` bits that contains `value`, with the host bits cleared. */
 export function prefix(family: Family, value: bigint, length: number): Prefix {
-  const { first, last } = toNumericPrefix(family, value, length)
-  // A template would make V8 keep the string as a tree of its parts, at three times the size.
-  return { family, first, last, length, text: [address(family, first).text, length].join('/') }
-}
-
-export function toNumericPrefix(family: Family, value: bigint, length: number): NumericPrefix {
   const hostBits = BigInt(addressBitLength(family) - length)
   const first = (value >> hostBits) << hostBits
-  return { family, first, last: hostBits === 0n ? first : first | ((1n << hostBits) - 1n), length }
+  const last = hostBits === 0n ? first : first | ((1n << hostBits) - 1n)
+  // A template would make V8 keep the string as a tree of its parts, at three times the size.
+  return { family, first, last, length, text: [address(family, first).text, length].join('/') }
 }
 
 /** Parses a prefix, or returns undefined. Host bits must be zero: `10.1.2.3/24` is an error. */
@@ -65,7 +54,7 @@ export function singleAddressPrefix({ family, value, text }: Address): Prefix {
   return { family, first: value, last: value, length, text: `${text}/${length}` }
 }
 
-export const contains = (outer: NumericPrefix, inner: NumericPrefix): boolean =>
+export const contains = (outer: Prefix, inner: Prefix): boolean =>
   outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last
 
 /** Returns the smallest prefix that contains all of `prefixes`, which must be of one family. */

@@ -10,6 +10,7 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { CoreConfig } from '../vocabulary/config.ts'
 import type { LogNote } from '../vocabulary/note.ts'
 import {
+  dependsOnHost,
   isRefusedAnnouncement,
   type RoutePolicy,
   type SelectedRoute,
@@ -41,7 +42,7 @@ export class Rib {
   readonly #routeCounts = { extra: 0, kept: 0 }
   /** The routes that were refused because `#routeLimit` was reached, in order of arrival. */
   readonly #routesOverLimit = new Map<string, SelectedRoute>()
-  /** Leaves out the refused announcements, because no change of this host can affect them. */
+  /** Leaves out the refused announcements that no change of this host can affect. */
   readonly #trie = new PrefixTrie<Prefix>()
 
   constructor(
@@ -79,9 +80,8 @@ export class Rib {
     const home = selected && this.#homeOf(selected)
     if (former && this.#homeOf(former) !== home) this.#homeOf(former).delete(prefix.text)
     if (selected) home?.set(prefix.text, selected)
-    const wasIndexed = former !== undefined && this.#homeOf(former) === this.#selected
-    if (home === this.#selected && !wasIndexed) this.#trie.set(prefix, prefix)
-    if (home !== this.#selected && wasIndexed) this.#trie.delete(prefix)
+    if (isIndexed(selected) && !isIndexed(former)) this.#trie.set(prefix, prefix)
+    if (!isIndexed(selected) && isIndexed(former)) this.#trie.delete(prefix)
     return selected
   }
 
@@ -147,6 +147,9 @@ export class Rib {
     return [...this.#trie.overlapping(prefix)]
   }
 }
+
+const isIndexed = (selected: SelectedRoute | undefined): boolean =>
+  selected !== undefined && (!isRefusedAnnouncement(selected) || dependsOnHost(selected))
 
 /**
  * Returns the route's kind, or undefined if the route does not count towards the limit on the number of routes. Routes

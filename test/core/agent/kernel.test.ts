@@ -420,6 +420,18 @@ describe('an announced prefix', () => {
     assert.equal(stateOf(host), 'installed')
   })
 
+  it('is installed as soon as a local network in its way disappears', () => {
+    const { cluster, host } = settled()
+    const local = alien('172.16.16.0/20')
+    host.kernel.putRoute(local)
+    host.receive(announced('172.16.21.0/24'))
+    cluster.advance(doubtMs)
+    assert.equal(stateOf(host, '172.16.21.0/24'), 'refused')
+    host.kernel.removeRoute(local)
+    cluster.settle()
+    assert.equal(stateOf(host, '172.16.21.0/24'), 'installed')
+  })
+
   it('is installed around a more specific local network, which keeps its part, and this is reported', () => {
     const { cluster, host } = settled()
     const local = alien('172.16.21.0/24')
