@@ -188,7 +188,7 @@ test('--table N considers the networks of every table that the rules lead to', (
     })
   }))
 
-test('an uplink with peers stays when a VPN takes the default route, also after a restart', () =>
+test('an uplink with peers stays when a VPN takes the default route, also after an outage and a restart', () =>
   withLab('vpn-default', async (lab) => {
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
@@ -213,6 +213,15 @@ test('an uplink with peers stays when a VPN takes the default route, also after 
         [h1.address],
       )
     }
+    await assertStays()
+    // While the LAN is away, the VPN is all that the host has.
+    await runShellCommand(h1, 'ip link set eth0 down')
+    await until('h1 moves', async () => (await h1.callApi('Status')).uplink === 'wg0')
+    await runShellCommand(h1, 'ip link set eth0 up')
+    await until('h1 returns', async () => (await h1.callApi('Status')).uplink === 'eth0')
+    await until('h1 has its peer', async () =>
+      (await h1.cli('status', '--wait')).stdout.includes('1 peer agrees'),
+    )
     await assertStays()
     // The second seed is reached only through the VPN.
     for (const options of [[], ['--seed', '203.0.113.1']]) {

@@ -136,7 +136,7 @@ function findAlternateAddresses(
   const usable = addresses.filter(({ ifindex, address: own, length, scope, isStable }) => {
     const link = links.find((one) => one.ifindex === ifindex)
     if (!link?.up || scope !== 'global' || !isStable || isLinkLocal(own)) return false
-    const isLan = link.kind === 'veth' || isLanLink(link) || isLanBridge(link, links)
+    const isLan = mayLeadToLan(link, links)
     const isOnly = !addresses.some(
       (one) =>
         one.ifindex === ifindex &&
@@ -152,6 +152,9 @@ function findAlternateAddresses(
   return usable.slice(0, recordLimits.alternates).map((held) => held.address)
 }
 
+const mayLeadToLan = (link: LinkDetails, links: readonly LinkDetails[]): boolean =>
+  link.kind === 'veth' || isLanLink(link) || isLanBridge(link, links)
+
 const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
 
 /**
@@ -159,9 +162,11 @@ const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
  * 1. The interface that has a configured next-hop address.
  * 2. The interface that is configured by name.
  * 3. The interface that leads to a seed (bootstrap peer).
- * 4. The interface that was the uplink, if it still leads to a peer. It also beats a VPN that takes the default route.
+ * 4. The interface that was the uplink, if it still leads to a peer.
  * 5. The interface of the default route.
  * 6. The only interface with a global address.
+ *
+ * A VPN that has the default route leads everywhere, so it yields to a former uplink, and to a LAN with a peer on it.
  */
 async function pickUplinkInterface(
   options: UplinkOptions,
@@ -178,15 +183,27 @@ async function pickUplinkInterface(
   if (toSeeds && !isVpnLink(toSeeds)) return toSeeds
   const byDefault = await findInterfaceLeadingTo(sampleInternetAddresses, host)
   if (toSeeds && toSeeds.ifindex !== byDefault?.ifindex) return toSeeds
-  return (
-    (await findUplinkInUse(host)) ?? toSeeds ?? byDefault ?? findOnlyUsableInterface(options, host)
+  const chosen = (await findUplinkInUse(host)) ?? toSeeds ?? byDefault
+  if (!chosen) return findOnlyUsableInterface(options, host)
+  const isDefaultVpn = isVpnLink(chosen) && chosen.ifindex === byDefault?.ifindex
+  return (isDefaultVpn && (await findLanWithPeer(host))) || chosen
+}
+
+async function findLanWithPeer(host: HostNetwork): Promise<UplinkCandidate | undefined> {
+  const lans = host.links.filter(
+    (link) => mayLeadToLan(link, host.links) && hasRoutableAddress(link.ifindex, host),
+  )
+  return (await lookUpPeers(host)).find(
+    ({ type, ifindex }) => type === 'link' && lans.some((link) => link.ifindex === ifindex),
   )
 }
 
+const lookUpPeers = ({ reader, inUse }: HostNetwork): ReturnType<KernelReader['lookUp']> =>
+  reader.lookUp(inUse?.peers.filter((each) => !isLinkLocal(each)) ?? [])
+
 async function findUplinkInUse(host: HostNetwork): Promise<UplinkCandidate | undefined> {
   const former = findFormerAddress(host)
-  const peers = host.inUse?.peers.filter((each) => !isLinkLocal(each)) ?? []
-  const lookups = former ? await host.reader.lookUp(peers) : []
+  const lookups = former ? await lookUpPeers(host) : []
   const leadsToPeer = lookups.some(
     ({ type, ifindex }) => (type === 'link' || type === 'gateway') && ifindex === former?.ifindex,
   )
