@@ -51,7 +51,11 @@ const stopSignalIgnoredAfterMs = 3_600_000
 export class ContainerMetadataSync {
   readonly index = new ContainerIndex({
     leasedAddressOf: (endpoint) => this.#leasesOf(endpoint)[0]?.address,
-    onChange: () => this.#deps.onIndexChange(),
+    onChange: () => {
+      this.#deps.onIndexChange()
+      // A borrower loses its address with its network's owner.
+      this.#borrowers?.report()
+    },
   })
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly containersToRetry = new Set<string>()

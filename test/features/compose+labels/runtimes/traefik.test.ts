@@ -319,6 +319,8 @@ test('one Traefik serves the containers of all hosts', (t) =>
         )
       }
       await eventually(h2, 'starling status', /^OK(?!.*labels-off-network)/s)
+      await h2.sh('docker stop -t 0 media-vpn-1')
+      await eventually(h1, listShared, /^media-home-1 sites/)
 
       await using near = await new ProjectFolder('near', hosts).write({
         services: {
