@@ -306,6 +306,7 @@ if (await rerunOffline(import.meta.url))
       'a table with only NAT': `nft 'table ip multi { chain c { type nat hook prerouting priority -90; ${restore}; }; }'`,
       "iptables' table nat": 'iptables-nft -t nat -A POSTROUTING -j CONNMARK --restore-mark',
       "iptables' table security": 'iptables-nft -t security -A FORWARD -m connmark --mark 1',
+      'whoever shares the tables of kube-proxy': 'iptables-nft -N KUBE-SERVICES',
     }))
       await t.test(`connection marks are left to ${place}`, async () => {
         await start({ ...open, refusal: 'policy' }, '', withVpn)

@@ -50,7 +50,7 @@ interface SettledReading {
   readonly until: Millis
 }
 
-/** Legacy iptables reports no changes, so a reading expires. */
+/** Legacy iptables reports no changes. So a reading with its rules is never reused, and any other expires. */
 const readingValidMs = 30_000
 
 const withoutMembers = ({ cluster, remoteSubnets, announced, ...rest }: DesiredForwardRules) => rest
@@ -127,7 +127,9 @@ export class ForwardRuleInstaller {
     if (state.opens || state.allowFrom) throwFirst([...failures, ...failuresToReadRules(snapshot)])
     throwFirst(failuresOfPolicy(snapshot, failures))
     const until = settled?.until ?? (this.#options.clock?.now() ?? -Infinity) + readingValidMs
-    if (isSettled && changeCount === this.#changeCount) this.#settled = { desired, snapshot, until }
+    const isWatched = snapshot.iptables.every(({ program }) => program.endsWith('-nft'))
+    if (isSettled && isWatched && changeCount === this.#changeCount)
+      this.#settled = { desired, snapshot, until }
     return (['restored', 'written'] as const).find((each) => outcomes.includes(each)) ?? 'as it was'
   }
 

@@ -22,11 +22,8 @@ async function search(chains: readonly ListedChain[], families: readonly Family[
   const seen = chains.filter(
     ({ family }) => family === 'bridge' || families.some((v) => seesFamily(family, v)),
   )
-  const tables = new Set(seen.map(tableOf))
-  // kube-proxy uses no connection marks, and its rules can take megabytes.
-  for (const chain of seen)
-    if (chain.name === 'KUBE-SERVICES' || chain.table === 'kube-proxy')
-      tables.delete(tableOf(chain))
+  // kube-proxy's own table uses no connection marks, and can take megabytes.
+  const tables = new Set(seen.filter(({ table }) => table !== 'kube-proxy').map(tableOf))
   for (const family of families)
     for (const table of ['nat', 'security'] as const) {
       const isLegacy = (await readLegacyIptablesTableNames(family)).includes(table)

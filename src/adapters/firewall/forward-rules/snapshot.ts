@@ -100,12 +100,13 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
   const isLegacyDefault = policy !== undefined && (await isLegacyIptablesDefault())
   let isIptablesUnreadable = false
   let hasIncompatibleFilter = false
+  let hasUnreadLegacyTable = false
   for (const family of families) {
     const isOfPolicy = policy && (family === 4 || policy.markers[6] !== 'none')
     if (poolFamilies && !poolFamilies.includes(family) && !isOfPolicy) continue
     const dump = async (table: 'filter' | 'raw' | 'mangle') => {
       const isLoaded = isOfPolicy && isLegacyDefault && table === 'filter'
-      const { found } = await dumpIptablesVariants(family, {
+      const { found, readError } = await dumpIptablesVariants(family, {
         table,
         ...(isLoaded && { readLoadedTables: async () => [table] }),
         onFailure(thrown) {
@@ -115,6 +116,7 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
           noteFailure(thrown)
         },
       })
+      hasUnreadLegacyTable ||= readError !== undefined
       const variants = found.filter(({ saveOutput }) => !isUnreadableForIptables(saveOutput))
       hasIncompatibleFilter ||= table === 'filter' && variants.length < found.length
       for (const each of tablesManagedByIptables(variants)) managed.add(each)
@@ -168,8 +170,13 @@ export async function readFirewallSnapshot(scope: SnapshotScope): Promise<Firewa
       !nftTables.get(tableOf(each))?.baseChains.length &&
       !isStarlingTable(each.table, ownTables),
   )
+  // Beside kube-proxy, the table `nat` is too large to search.
+  const hasKubeProxy = iptables.some(({ filter }) => filter.chains.has('KUBE-SERVICES'))
   return {
-    hasOtherMarkUser: await mayOthersUseConnectionMarks(desired ? unread : [], poolFamilies ?? []),
+    hasOtherMarkUser:
+      hasUnreadLegacyTable ||
+      hasKubeProxy ||
+      (await mayOthersUseConnectionMarks(desired ? unread : [], poolFamilies ?? [])),
     chains: { 4: chainsIn(4), 6: chainsIn(6) },
     nftRuleTexts: nftRuleTexts ?? new Map(),
     policy: policy && (await readPolicyFacts(policy, iptables, { isLegacyDefault })),
