@@ -39,7 +39,8 @@ const pauseMsMax = 5_000
 const surveyIntervalsMs = { well: 10_000, unwell: 5_000 }
 /** A browser that has missed more updates gets the whole state. */
 const keptUpdatesMax = 8
-const idleAfterMs = 15_000
+/** Outlasts a slow download of the whole state, and the minute for which a browser may pause a hidden tab. */
+const idleAfterMs = 90_000
 const replayedEventsMax = 200
 const eventsPerUpdateMax = 100
 

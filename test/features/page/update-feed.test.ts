@@ -118,7 +118,7 @@ describe('a viewer', () => {
 test('all viewers share a snapshot, and nothing is kept without one', () => {
   for (let viewer = 0; viewer < 20; viewer += 1) createViewer()()
   assert.deepEqual(counts, { snapshots: 1, surveys: 1 })
-  clock.advance(15_000)
+  clock.advance(90_000)
   assert.deepEqual([listener, clock.timerDeadlines, counts.snapshots], [undefined, [], 1])
 })
 
