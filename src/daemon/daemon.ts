@@ -1,7 +1,6 @@
 /** The daemon: creates the adapters, connects them with the core, and stops them. */
 
 import { randomBytes } from 'node:crypto'
-import { rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { explainMissingIpv6 } from '../adapters/doctor/ipv6.ts'
@@ -9,6 +8,7 @@ import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded-packet.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainerInspector } from '../adapters/host/container-inspector.ts'
+import { limitHeapGrowth } from '../adapters/host/memory.ts'
 import { findMissingPrivileges, hasNetAdmin } from '../adapters/host/missing-privileges.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { removeRunFiles } from '../adapters/host/run-files.ts'
@@ -39,7 +39,7 @@ import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
 import { stringifySetting } from '../config/config.ts'
 import { poolsWithUndersizedSubnets } from '../config/derived.ts'
 import { listFirewallNeeds } from '../config/firewall-needs.ts'
-import { founderMarkerOf } from '../config/founder-marker.ts'
+import { takeFounderMarker } from '../config/founder-marker.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent/agent.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
@@ -138,10 +138,7 @@ export async function runAgent(
       leases,
       snapshot,
       bootId: await readBootId(),
-      isFounder: await rm(founderMarkerOf(config.socket)).then(
-        () => isNew,
-        () => false,
-      ),
+      isFounder: (await takeFounderMarker(config.socket)) && isNew,
       features,
       log,
     }).run(stop)
@@ -332,6 +329,7 @@ class Daemon {
       running.push(watchHost(context), keyFile.start())
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       running.push(watchNextBoot(context, features))
+      limitHeapGrowth()
       return await ended
     } finally {
       stopListening()

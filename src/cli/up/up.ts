@@ -1,6 +1,5 @@
 /** Implements `starling up`, which takes a host from a new installation to working containers. */
 
-import { writeFile } from 'node:fs/promises'
 import {
   doStrangersReachContainers,
   findFamiliesWithOpenForwarding,
@@ -8,7 +7,7 @@ import {
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { warningsOfSwitches } from '../../config/config.ts'
 import { extractOption } from '../../config/flags.ts'
-import { founderMarkerOf } from '../../config/founder-marker.ts'
+import { setFounderMarker } from '../../config/founder-marker.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
@@ -151,9 +150,7 @@ async function bringUp(
     },
     async startAgent() {
       if (plan.path) await changes.apply('settings', service?.findMissingLink?.(plan.path) ?? [])
-      // Without the marker, the agent only looks for peers a little longer.
-      if (service && plan.makesKey && !steps.isDryRun)
-        await writeFile(founderMarkerOf(plan.config.socket), '').catch(() => undefined)
+      if (service && !steps.isDryRun) await setFounderMarker(plan.config.socket, plan.makesKey)
       await service?.start({ ...plan, isRunning }, steps)
       if (isRunning) steps.print('service', 'the agent is running')
       else if (!service)
