@@ -7,6 +7,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire, getCompileCacheDir } from 'node:module'
 import { join } from 'node:path'
+import { setFlagsFromString } from 'node:v8'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
 import { replaceFileAtomically } from '../adapters/host/atomic-file.ts'
@@ -29,36 +30,51 @@ interface AgentBundleExports {
 }
 
 export const runAgentCommand: AgentBundleExports['runAgentCommand'] = async (args, stop) => {
+  const { script, filename, missing } = compileBundle()
+  let isStarted = false
+  const start = setTimeout(() => {
+    isStarted = true
+    if (missing.afterStart) void saveCodeCache(missing.afterStart, script.createCachedData())
+    // By default, garbage may take three times as much as live data. The flag comes last, because V8 refuses code
+    // that was cached under other flags.
+    setFlagsFromString('--heap-growing-percent=50')
+  }, saveCodeCacheDelayMs)
+  const outcome = await runAsCommonJsModule(script, filename).runAgentCommand(args, stop)
+  clearTimeout(start)
+  // Save the code cache now if the agent exited before the timer above could save it. This happens when the agent is
+  // run during a container image build.
+  if (missing.atExit && !isStarted) await saveCodeCache(missing.atExit, script.createCachedData())
+  return outcome
+}
+
+/** Also returns the cache files that are still to be written. The cached code takes 4 MB, so it must not outlive this call. */
+function compileBundle(): {
+  script: Script
+  filename: string
+  missing: Record<'afterStart' | 'atExit', CodeCacheFile | undefined>
+} {
   const filename = join(import.meta.dirname, bundleFileName)
   // The build emits only single-byte characters, so the script can be read as latin1.
   const source = readFileSync(filename, 'latin1')
   const directory = getCompileCacheDir()
   // Store V8's code cache in Node's compile cache directory, which is specific to the Node version and flags.
-  const cacheFile = directory
+  const atExit = directory
     ? { path: join(directory, bundleFileName), checksum: crc32(source) }
     : undefined
-  const startupCache = cacheFile && readCodeCache({ ...cacheFile, path: `${cacheFile.path}-start` })
-  const cachedData = startupCache ?? (cacheFile && readCodeCache(cacheFile))
+  const afterStart = atExit && { ...atExit, path: `${atExit.path}-start` }
+  const startupCache = afterStart && readCodeCache(afterStart)
+  const cachedData = startupCache ?? (atExit && readCodeCache(atExit))
   const script = new Script(source, {
     filename,
     ...(cachedData ? { cachedData } : {}),
     importModuleDynamically: constants.USE_MAIN_CONTEXT_DEFAULT_LOADER,
   })
-  const isCacheAccepted = cachedData && !script.cachedDataRejected
-  const agent = runAsCommonJsModule(script, filename)
-  if (!cacheFile || (isCacheAccepted && startupCache)) return agent.runAgentCommand(args, stop)
-
-  let isStarted = false
-  const start = setTimeout(() => {
-    isStarted = true
-    void saveCodeCache({ ...cacheFile, path: `${cacheFile.path}-start` }, script.createCachedData())
-  }, saveCodeCacheDelayMs)
-  const outcome = await agent.runAgentCommand(args, stop)
-  clearTimeout(start)
-  // Save the code cache now if the agent exited before the timer above could save it. This happens when the agent is
-  // run during a container image build.
-  if (!isCacheAccepted && !isStarted) await saveCodeCache(cacheFile, script.createCachedData())
-  return outcome
+  const isAccepted = cachedData && !script.cachedDataRejected
+  const missing = {
+    afterStart: isAccepted && startupCache ? undefined : afterStart,
+    atExit: isAccepted ? undefined : atExit,
+  }
+  return { script, filename, missing }
 }
 
 /** Runs the agent's compiled script as a CommonJS module, and returns its exports. */

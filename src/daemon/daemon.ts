@@ -8,7 +8,6 @@ import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded-packet.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainerInspector } from '../adapters/host/container-inspector.ts'
-import { limitHeapGrowth } from '../adapters/host/memory.ts'
 import { findMissingPrivileges, hasNetAdmin } from '../adapters/host/missing-privileges.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { removeRunFiles } from '../adapters/host/run-files.ts'
@@ -329,7 +328,6 @@ class Daemon {
       running.push(watchHost(context), keyFile.start())
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       running.push(watchNextBoot(context, features))
-      limitHeapGrowth()
       return await ended
     } finally {
       stopListening()

@@ -113,7 +113,10 @@ export const testsByPath: readonly (readonly [path: string, tests: readonly stri
   ['src/cli/changes/firewall*', ['runtimes/*firewalls']],
   ['src/cli/systemd.ts', ['runtimes/legacy-iptables']],
   ['src/config/**', ['e2e/{misconfigured,pools}', 'runtimes/up', ...output]],
-  ['src/daemon/**', [...smoke, 'e2e/{agent-*,misconfigured,problems,restore}', '**/discover']],
+  [
+    'src/daemon/**',
+    [...smoke, 'e2e/{agent-*,compiled-code,misconfigured,problems,restore}', '**/discover'],
+  ],
   ['src/messages/**', output],
   ['src/{ports/**,runtime/**,*.ts}', smoke],
   ['src/starling.ts', ['runtimes/old-node']],

@@ -1,6 +1,4 @@
-/** Checks the agent's memory limit, and bounds the garbage in its heap. */
-
-import { setFlagsFromString } from 'node:v8'
+/** Checks that this process's memory limit is high enough to run an agent. */
 
 const mebibyte = 1024 * 1024
 
@@ -18,12 +16,4 @@ export function checkMemoryLimit(limitBytes = process.constrainedMemory()): stri
     Math.floor(bytes / mebibyte),
   )
   return `the memory limit of ${limit} MiB is too low, the kernel would kill the agent: give it at least ${needed} MiB`
-}
-
-/**
- * V8 lets a heap grow to four times its live data before it collects garbage. Call this after the start, because a
- * changed flag invalidates the compiled code of all modules that are loaded later.
- */
-export function limitHeapGrowth(): void {
-  setFlagsFromString('--heap-growing-percent=50')
 }
