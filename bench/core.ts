@@ -57,7 +57,8 @@ export const core: Benchmark = async ({ quick, print }) => {
 /** An agent with a kernel that answers at once and remembers nothing. */
 class Station {
   readonly #agent: Agent
-  #routes = 0
+  /** By prefix, because some have a second route that keeps Docker away. */
+  readonly #routed = new Set<string>()
 
   constructor() {
     this.#agent = new Agent(config, nothing, Math.random, monotonicNow())
@@ -74,7 +75,8 @@ class Station {
   }
 
   expectRoutes(count: number): void {
-    if (this.#routes !== count) throw new Error(`${this.#routes} routes instead of ${count}`)
+    const { size } = this.#routed
+    if (size !== count) throw new Error(`routes to ${size} prefixes instead of ${count}`)
   }
 
   #answer(effect: Effect): AgentEvent | undefined {
@@ -101,7 +103,8 @@ class Station {
           answers: effect.questions.map((question) => ({ question, use: { type: 'ours' } })),
         }
       case 'apply-routes':
-        for (const { type } of effect.changes) this.#routes += type === 'add' ? 1 : -1
+        for (const { type, key } of effect.changes)
+          if (type === 'add') this.#routed.add(key.prefix.text)
         return {
           type: 'routes-applied',
           results: effect.changes.map((change) => ({ change, outcome: 'done' })),
