@@ -3,6 +3,7 @@
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { parseAddressOrThrow, parsePrefixOrThrow } from '../simulations/parse-or-throw.ts'
 import { Agent } from '../src/core/agent/agent.ts'
+import { dockerReservationMetric } from '../src/core/kernel/route.ts'
 import type { NodeId } from '../src/core/records/record.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/vocabulary/config.ts'
 import type { Effect, StoredState } from '../src/core/vocabulary/effect.ts'
@@ -57,8 +58,7 @@ export const core: Benchmark = async ({ quick, print }) => {
 /** An agent with a kernel that answers at once and remembers nothing. */
 class Station {
   readonly #agent: Agent
-  /** By prefix, because some have a second route that keeps Docker away. */
-  readonly #routed = new Set<string>()
+  #routes = 0
 
   constructor() {
     this.#agent = new Agent(config, nothing, Math.random, monotonicNow())
@@ -75,8 +75,7 @@ class Station {
   }
 
   expectRoutes(count: number): void {
-    const { size } = this.#routed
-    if (size !== count) throw new Error(`routes to ${size} prefixes instead of ${count}`)
+    if (this.#routes !== count) throw new Error(`${this.#routes} routes instead of ${count}`)
   }
 
   #answer(effect: Effect): AgentEvent | undefined {
@@ -104,7 +103,7 @@ class Station {
         }
       case 'apply-routes':
         for (const { type, key } of effect.changes)
-          if (type === 'add') this.#routed.add(key.prefix.text)
+          if (key.metric !== dockerReservationMetric) this.#routes += type === 'add' ? 1 : -1
         return {
           type: 'routes-applied',
           results: effect.changes.map((change) => ({ change, outcome: 'done' })),
