@@ -26,7 +26,7 @@ import {
   type ReleasedAddress,
   type StoredLeases,
 } from './lease.ts'
-import { compareLeasesByAddress, LeaseIndex } from './lease-index.ts'
+import { type ContainerListener, compareLeasesByAddress, LeaseIndex } from './lease-index.ts'
 import {
   formatLeaseAddresses,
   LeaseWriteQueue,
@@ -255,8 +255,8 @@ export class Ipam {
     return this.#leaseIndex.containers()
   }
 
-  /** Calls `listener` with each lease, and then with each new or changed one. Unlike `containers`, it copies no list. */
-  watchLeases(listener: (lease: Lease) => void): void {
+  /** Calls `listener` with each container, and then with each change of one. Unlike `containers`, it copies no list. */
+  watchContainers(listener: ContainerListener): void {
     this.#leaseIndex.watch(listener)
   }
 

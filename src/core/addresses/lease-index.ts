@@ -14,6 +14,10 @@ import {
   type Lease,
 } from './lease.ts'
 
+export type ContainerListener = (
+  change: Readonly<Record<'before' | 'after', ContainerLeases | undefined>>,
+) => void
+
 export class LeaseIndex {
   readonly #leases = new Map<string, Lease>()
   readonly #granting = new Map<string, Lease>()
@@ -34,7 +38,7 @@ export class LeaseIndex {
   readonly #holderKeysByAddress = new Map<string, readonly string[]>()
   /** The subnets of all current leases. May also contain subnets whose leases have all been released. */
   readonly #subnets = new Set<string>()
-  readonly #listeners: ((lease: Lease) => void)[] = []
+  readonly #listeners: ContainerListener[] = []
   #revision = 0
 
   get size(): number {
@@ -100,9 +104,9 @@ export class LeaseIndex {
     return this.#revision
   }
 
-  watch(listener: (lease: Lease) => void): void {
+  watch(listener: ContainerListener): void {
     this.#listeners.push(listener)
-    for (const lease of this.all()) listener(lease)
+    for (const after of this.containers()) listener({ before: undefined, after })
   }
 
   activate(lease: Lease): void {
@@ -116,7 +120,6 @@ export class LeaseIndex {
     const others = this.#byAttachment.get(key) ?? []
     this.#byAttachment.set(key, [...others, lease].sort(compareLeasesByAddress))
     this.rememberHolder(lease)
-    for (const listener of this.#listeners) listener(lease)
   }
 
   replace(before: Lease, after: Lease): void {
@@ -196,10 +199,12 @@ export class LeaseIndex {
     const before = this.#byContainer.get(key)
     if (before) this.#containers.delete(before)
     const [first, ...others] = change(before ?? [])
-    if (!first) return void this.#byContainer.delete(key)
-    const after: ContainerLeases = [first, ...others]
-    this.#byContainer.set(key, after)
-    this.#containers.add(after)
+    const after: ContainerLeases | undefined = first && [first, ...others]
+    if (after) {
+      this.#byContainer.set(key, after)
+      this.#containers.add(after)
+    } else this.#byContainer.delete(key)
+    for (const listener of this.#listeners) listener({ before, after })
   }
 }
 

@@ -45,7 +45,7 @@ export interface Base {
   readonly ipam: ReadonlyPick<
     Ipam,
     | 'containers'
-    | 'watchLeases'
+    | 'watchContainers'
     | 'view'
     | 'isUnreadable'
     | 'isReserved'

@@ -207,8 +207,9 @@ export class StellarNetworkService {
 
   /** Finds a node by id or name. An empty string means this node. */
   #find(idOrName: string): NodeRecord | undefined {
+    if (idOrName === '') return this.#operator.view().own
     const records = this.#records()
-    const byId = idOrName === '' ? records[0] : records.find(({ origin }) => origin === idOrName)
+    const byId = records.find(({ origin }) => origin === idOrName)
     if (byId) return byId
     const [match, ...more] = records.filter(({ name }) => name === shortenNodeName(idOrName))
     if (more.length === 0) return match

@@ -77,9 +77,9 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
   /** The value of the setting `isolate`. */
   readonly setting: 'declared' | 'projects' | 'policies'
   readonly isolatesProjects?: boolean
-  /** False if no container of this host is isolated, or admitted by one that is. Valid after `computePolicies`. */
+  /** False if no container of this host is isolated, or admitted by one that is. Valid after `update`. */
   readonly needsRules: boolean
-  /** True if `computePolicies` must be called again, even for the same containers. */
+  /** True if `update` must be called again, even for the same containers. */
   readonly isOutdated?: boolean
   readonly groups: AddressGroups
   /**
@@ -95,6 +95,8 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
   /** Handles an event. Returns true if `computePolicies` must be called again. */
   handle?(event: FeatureEvent): boolean
   handleRecordChange(change: RecordChange): void
+  /** Catches up with the local containers, at a cost that depends only on how many have changed. */
+  update?(): void
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
   computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[]
   /**
@@ -176,8 +178,9 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   #needsBridgeNetfilter = true
   #writeFailure: PolicyView['obstacle']
   #conntrackModuleError: string | undefined
-  /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
-  #evaluatedLeases: readonly ContainerLeases[] | undefined
+  /** False if `containers` must be computed again, even for the same leases. */
+  #isEvaluated = false
+  #haveLeasesChanged = false
   /** True once this process has tried to write the table, after which `tablesAtStart` is out of date. */
   #hasWritten = false
   #cachedTable:
@@ -235,6 +238,9 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
       takeEffect: () => this.#scheduleReevaluation(),
     })
     this.isIdle = !inKernel && !source.needsRules
+    base.ipam.watchContainers(() => {
+      this.#haveLeasesChanged = true
+    })
   }
 
   get containers(): readonly LocalContainer[] {
@@ -301,8 +307,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
 
   flush(): void {
     const isOutdated = this.source.isOutdated || (this.isIdle && this.source.needsRules)
-    if (isOutdated || this.#base.ipam.containers !== this.#evaluatedLeases)
-      this.#evaluateContainers()
+    if (isOutdated || this.#haveLeasesChanged || !this.#isEvaluated) this.#evaluateContainers()
     else this.#updateIdleAt()
     this.#context.reportProblems('policy/source', ...this.source.problems())
   }
@@ -316,12 +321,15 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
         this.#links,
       ))
         ipam.addLeaseDetails(attachment, address, { port })
-    const attached = ipam.containers
-    this.#evaluatedLeases = attached
-    const isolations = this.source.computePolicies(attached)
+    const wasAtRest = this.#isEvaluated && !this.needsPorts
+    this.#isEvaluated = true
+    this.#haveLeasesChanged = false
+    this.source.update?.()
     this.#updateIdleAt()
     this.isIdle = this.#idleAt !== undefined && (this.isIdle || this.#context.now >= this.#idleAt)
-    if (this.needsPorts) portMatcher.update(attached, isolations)
+    if (wasAtRest && !this.needsPorts) return
+    if (this.needsPorts)
+      portMatcher.update(ipam.containers, this.source.computePolicies(ipam.containers))
     else this.#forgetPorts()
     this.#reportObstacle()
     this.#problems.report({
@@ -348,7 +356,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
   }
 
   #scheduleReevaluation(): void {
-    this.#evaluatedLeases = undefined
+    this.#isEvaluated = false
     this.#context.wake('leases')
   }
 
@@ -506,7 +514,7 @@ export class PolicyEnforcer implements FeatureStateMachine, PolicyView {
     const isDescribed = this.containers.every(
       ({ identity, port }) => identity !== undefined || !port,
     )
-    const isRead = this.#links !== undefined && this.#evaluatedLeases !== undefined
+    const isRead = this.#links !== undefined && this.#isEvaluated
     return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
   }
 

@@ -79,8 +79,8 @@ class LazyServicesLoader implements FeatureStateMachine {
     // Load the feature if this node published services before it restarted. Only the loaded feature can update or
     // withdraw them.
     if (base.lists.openOwnList(servicesListName).current.size > 0) this.#requestLoad()
-    base.ipam.watchLeases(({ workload }) => {
-      if (mayBeServiceBackend(workload)) this.#requestLoad()
+    base.ipam.watchContainers(({ after }) => {
+      if (after?.some(({ workload }) => mayBeServiceBackend(workload))) this.#requestLoad()
     })
   }
 

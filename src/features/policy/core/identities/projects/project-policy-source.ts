@@ -29,7 +29,7 @@ import {
 } from '../../../../../core/records/record.ts'
 import type { RecordChange } from '../../../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../../../core/step/agent-context.ts'
-import { diffByIdentity } from '../../../../../core/step/diff-by-identity.ts'
+import { invariant } from '../../../../../core/step/invariant.ts'
 import { fastFlatMap } from '../../../../../core/step/memoized.ts'
 import type { FeatureEvent } from '../../../../../core/vocabulary/event.ts'
 import type { Problem } from '../../../../../core/vocabulary/note.ts'
@@ -97,11 +97,15 @@ class ProjectPolicySource implements PolicySource {
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
   readonly #isolationCache = new Map<ContainerLeases, ComputedIsolation>()
-  #containers: readonly ContainerLeases[] | undefined
+  /** What has changed since the last `update`. */
+  readonly #added = new Set<ContainerLeases>()
+  readonly #removed = new Set<ContainerLeases>()
+  #hasPublished = false
   /** What `#isolationCache` was computed with. */
   #premises = { isolatesProjects: false, expectsLabel: false }
   #expectsLabel = false
-  #isolatesAny = false
+  /** How many of the containers in `#isolationCache` are isolated, and how many admit addresses in the pool. */
+  readonly #counts = { isolated: 0, admittingByAddress: 0 }
   /** The other nodes on which `isolate: projects` is in effect. */
   readonly #nodesIsolatingProjects = new Set<NodeId>()
   /** The names of the nodes on which network isolation between projects is off, by node id. */
@@ -123,6 +127,10 @@ class ProjectPolicySource implements PolicySource {
     this.#list.isPublishedWhenEmpty = true
     this.#collisions.applyLocalChanges({ added: allLinesOfList(this.#list.current), removed: [] })
     this.#initialLeaseFingerprint = fingerprintLeases(base.ipam.view().leases())
+    base.ipam.watchContainers(({ before, after }) => {
+      if (before && !this.#added.delete(before)) this.#removed.add(before)
+      if (after) this.#added.add(after)
+    })
     if (setting === 'declared')
       this.#admitted = new AdmittedNames(base, () => context.wake('leases'))
     else this.#followLists()
@@ -138,7 +146,7 @@ class ProjectPolicySource implements PolicySource {
   get needsRules(): boolean {
     return (
       this.isolatesProjects ||
-      this.#isolatesAny ||
+      this.#counts.isolated > 0 ||
       this.#admitted?.includesAnyOf(this.#list.current) === true
     )
   }
@@ -184,30 +192,32 @@ class ProjectPolicySource implements PolicySource {
     this.#members.handleOwnershipChange()
   }
 
-  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
-    if (containers !== this.#containers) this.#publishMembers(containers)
-    const before = this.#containers ?? []
-    const outdated = this.isOutdated ? before : diffByIdentity(before, containers).removed
+  update(): void {
+    const { isOutdated } = this
+    const outdated = [...(isOutdated ? this.#isolationCache.keys() : this.#removed)]
+    const fresh = isOutdated ? this.#base.ipam.containers : [...this.#added]
+    this.#publishMembers([...this.#added, ...this.#removed])
+    this.#added.clear()
+    this.#removed.clear()
     this.#premises = { isolatesProjects: this.isolatesProjects, expectsLabel: this.#expectsLabel }
-    const ended = outdated.flatMap(
-      (leases) => this.#isolationCache.get(leases)?.groupReferences ?? [],
-    )
-    for (const leases of outdated) this.#isolationCache.delete(leases)
-    this.#containers = containers
-    const computed = containers.map(
-      (leases) => this.#isolationCache.get(leases) ?? this.#computeIsolation(leases),
-    )
+    const ended = outdated.flatMap((leases) => this.#forgetIsolation(leases))
+    for (const leases of fresh) this.#computeIsolation(leases)
     // Release the old address groups only after `#computeIsolation` has acquired the new ones, so that the reference
     // count of a group that is still needed never drops to zero.
     for (const use of ended) this.#members.release(use)
-    const isolations = computed.map(({ isolation }) => isolation)
-    this.#isolatesAny = isolations.some(({ ingress }) => ingress.rules)
-    if (this.#isolatesAny) this.#followLists()
+    if (this.#counts.isolated > 0) this.#followLists()
     this.#admitted?.publish([
       ...this.#members.admittedNames,
-      ...(computed.some(({ admitsByAddress }) => admitsByAddress) ? [anyContainerKey] : []),
+      ...(this.#counts.admittingByAddress > 0 ? [anyContainerKey] : []),
     ])
-    return isolations
+  }
+
+  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[] {
+    return containers.map((leases) => {
+      const computed = this.#isolationCache.get(leases)
+      invariant(computed !== undefined, '`update` has seen every container')
+      return computed.isolation
+    })
   }
 
   identityOf(lease: Lease): string | undefined {
@@ -236,7 +246,7 @@ class ProjectPolicySource implements PolicySource {
     return this.#members.find(withoutClusterDomain(name))
   }
 
-  #computeIsolation(leases: ContainerLeases): ComputedIsolation {
+  #computeIsolation(leases: ContainerLeases): void {
     const groupReferences: AddressGroupReference[] = []
     const peerOf = (use: AddressGroupReference): PolicyPeer => {
       groupReferences.push(use)
@@ -255,9 +265,22 @@ class ProjectPolicySource implements PolicySource {
     const isolation = leases.every(isMetadataComplete)
       ? isolationOf(leases, peers, this.#premises)
       : this.#isolationBeforeDescription(leases)
-    const classified = { isolation, groupReferences, admitsByAddress }
-    this.#isolationCache.set(leases, classified)
-    return classified
+    const computed = { isolation, groupReferences, admitsByAddress }
+    this.#isolationCache.set(leases, computed)
+    this.#count(computed, 1)
+  }
+
+  /** Returns the references that the caller must release. */
+  #forgetIsolation(leases: ContainerLeases): readonly AddressGroupReference[] {
+    const computed = this.#isolationCache.get(leases)
+    this.#isolationCache.delete(leases)
+    if (computed) this.#count(computed, -1)
+    return computed?.groupReferences ?? []
+  }
+
+  #count({ isolation, admitsByAddress }: ComputedIsolation, by: 1 | -1): void {
+    if (isolation.ingress.rules) this.#counts.isolated += by
+    if (admitsByAddress) this.#counts.admittingByAddress += by
   }
 
   #isolationBeforeDescription([lease]: ContainerLeases): ContainerNetworkPolicy {
@@ -308,13 +331,17 @@ class ProjectPolicySource implements PolicySource {
       })
   }
 
-  #publishMembers(containers: readonly ContainerLeases[]): void {
+  #publishMembers(changed: readonly ContainerLeases[]): void {
     if (
+      changed.length > 0 &&
       this.#initialLeaseFingerprint &&
       this.#initialLeaseFingerprint !== fingerprintLeases(this.#base.ipam.view().leases())
     )
       this.#initialLeaseFingerprint = undefined
-    const change = this.#list.set(fastFlatMap(containers, serializeProjectMember))
+    // The first call replaces the list of the agent's previous run.
+    if (this.#hasPublished && fastFlatMap(changed, serializeProjectMember).length === 0) return
+    this.#hasPublished = true
+    const change = this.#list.set(fastFlatMap(this.#base.ipam.containers, serializeProjectMember))
     // Publish removals urgently, because other hosts keep trusting a stopped container's address until they get the
     // update.
     this.#list.publish(change.removed.length > 0 ? 'urgent' : 'normal')
