@@ -29,12 +29,10 @@ export async function startAgentWithDns(
   options: readonly string[],
   program = executable,
 ): Promise<void> {
-  const wrapper = join(host.directory, 'with-resolv-conf')
   await mkdir(host.directory, { recursive: true })
   await writeFile(resolvConfPathOf(host), '', { flag: 'a' })
-  const script = `#!/bin/sh\n${mountResolvConfCommand(resolvConfPathOf(host))} && exec '${program}' "$@"\n`
-  await writeFile(wrapper, script, { mode: 0o755 })
-  await host.startAgent(['--dns', ...options], wrapper)
+  const script = `${mountResolvConfCommand(resolvConfPathOf(host))} && exec "$@"`
+  await host.startAgent(['--dns', ...options], program, ['sh', '-c', script, 'sh'])
 }
 
 export const resolverPidOf = ({ namespace }: Namespaced): Promise<number> =>

@@ -61,8 +61,15 @@ export class LabHost extends AgentHost {
     return join(this.directory, 'hosts')
   }
 
-  /** Starts the agent with the additional arguments in `options`. `program` can select another version of starling. */
-  async startAgent(options: readonly string[] = [], program = starlingExecutable): Promise<void> {
+  /**
+   * Starts the agent with the additional arguments in `options`. `program` can select another version of starling, and
+   * `prefix` is a command that execs it.
+   */
+  async startAgent(
+    options: readonly string[] = [],
+    program = starlingExecutable,
+    prefix: readonly string[] = [],
+  ): Promise<void> {
     interruptSignal.throwIfAborted()
     await mkdir(this.directory, { recursive: true })
     const flags = [
@@ -75,7 +82,16 @@ export class LabHost extends AgentHost {
     const wrapper = options.includes('--encrypt') ? wireguardBindMountCommand(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
-    const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
+    const words = [
+      'netns',
+      'exec',
+      this.namespace,
+      ...wrapper,
+      ...prefix,
+      program,
+      'agent',
+      ...flags,
+    ]
     // A different build of starling must not use the shared compile cache, because it would overwrite the code cached
     // for the other agents.
     const isOtherBuild = program !== starlingExecutable && program.endsWith('/dist/starling.js')
