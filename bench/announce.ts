@@ -2,7 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { childPidsOf, cpuTimeMs } from '../simulations/lab/processes.ts'
+import { childPidsOf, cpuTimeMs, readProcessMetric } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
@@ -99,7 +99,9 @@ interface Used<T> {
 async function cpuOver<T>({ hosts }: Cluster, work: () => Promise<T>): Promise<Used<T>> {
   const agents = hosts.map(({ agentPid }) => agentPid ?? 0)
   const readers = agents.flatMap(childPidsOf)
-  const used = (pids: readonly number[]) => pids.reduce((sum, pid) => sum + cpuTimeMs(pid), 0)
+  // A child may also be an `nft` that is about to end.
+  const used = (pids: readonly number[]) =>
+    pids.reduce((sum, pid) => sum + readProcessMetric(pid, cpuTimeMs), 0)
   const before = { agents: used(agents), readers: used(readers), at: monotonicNow() }
   const result = await work()
   return {
