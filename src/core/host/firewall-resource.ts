@@ -15,7 +15,6 @@ import type { KernelResource } from './reconciler.ts'
  * nodes may join at once.
  */
 const firewallThrottleMs = 1_000
-const throttleMsPerNode = 1
 
 export interface FirewallDeps {
   readonly router: Router
@@ -71,8 +70,8 @@ interface CacheInputs {
    * cached value needs recomputing.
    */
   readonly revision: number
-  /** The cost of computing the value. It shortens the throttle for a value whose delay costs packets. */
-  readonly nodes?: number
+  /** Counts those of the changes that may wait only `pauseMs`, if that is shorter than the throttle. */
+  readonly urgent?: { readonly revision: number; readonly pauseMs: Millis }
 }
 
 /**
@@ -85,21 +84,21 @@ export function createThrottledCache<T>(
   recheck: Timer,
   throttleMs = firewallThrottleMs,
 ): (inputs: CacheInputs, compute: () => T) => T {
-  let last: (CacheInputs & { readonly value: T; readonly until: Millis }) | undefined
+  let last: (CacheInputs & { readonly value: T; readonly computedAt: Millis }) | undefined
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision
-    const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
+    const { urgent } = inputs
+    const isUrgent = urgent !== undefined && urgent.revision !== last?.urgent?.revision
+    const dueAt =
+      (last?.computedAt ?? 0) + Math.min(throttleMs, isUrgent ? urgent.pauseMs : throttleMs)
+    const isDue = context.isKernelAwaited || context.now >= dueAt
     if (!last || !isDeepEqual(inputs.localState, last.localState) || (isStale && isDue)) {
       const fresh = compute()
       // Keep the old object if the new one is equal. The reconciler compares this value very often, and comparing an
       // object with itself is instant.
       const value = last && isDeepEqual(last.value, fresh) ? last.value : fresh
-      const pauseMs = Math.min(
-        throttleMs,
-        (inputs.nodes ?? Number.POSITIVE_INFINITY) * throttleMsPerNode,
-      )
-      last = { ...inputs, value, until: context.now + pauseMs }
-    } else if (isStale) recheck.dueBy(last.until)
+      last = { ...inputs, value, computedAt: context.now }
+    } else if (isStale) recheck.dueBy(dueAt)
     return last.value
   }
 }

@@ -90,9 +90,9 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     const { router, own, subnets, hasTable } = this.#deps
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
-    const { reachableRevision, nextHopsRevision, paths, forwardingInterfaces } = router
+    const { reachableRevision, hostsRevision, paths, forwardingInterfaces } = router
     const revision =
-      reachableRevision + nextHopsRevision + paths.tunnelRevision + paths.encryptedRevision
+      reachableRevision + hostsRevision + paths.tunnelRevision + paths.encryptedRevision
     const needs = [
       ...(this.#context.config.firewallNeeds ?? []),
       ...(this.inboundCheck?.furtherNeeds() ?? []),

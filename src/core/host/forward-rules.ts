@@ -19,6 +19,9 @@ import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 import { relayInterfaceNameOf } from './tunnel-guard.ts'
 
+/** Computing the rules takes longer in a larger cluster. */
+const pauseMsPerNode = 1
+
 interface ForwardRulesDeps extends FirewallDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
@@ -56,9 +59,10 @@ export function createForwardRulesResource(
       router.host.routableAddresses(),
       router.forwardingInterfaces,
     ]
-    const revision = needsCluster ? router.reachableRevision + router.nextHopsRevision : 0
+    const revision = needsCluster ? router.reachableRevision + router.hostsRevision : 0
     // Until these rules name a new host's subnet, its containers count as strangers.
-    return throttledCache({ localState, revision, nodes: deps.records.size }, () => ({
+    const urgent = { revision: router.hostsRevision, pauseMs: deps.records.size * pauseMsPerNode }
+    return throttledCache({ localState, revision, urgent }, () => ({
       ...settings,
       ...describeHost(context, deps),
       // Only the policy is left, so the steps of a purge need not rewrite anything.

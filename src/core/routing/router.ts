@@ -51,7 +51,7 @@ export class Router {
   readonly #reselectQueue: BatchedWorkQueue<Prefix>
   readonly #dockerReservations = new DockerReservations()
   #reachableRevision = 0
-  #nextHopsRevision = 0
+  #hostsRevision = 0
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
@@ -124,8 +124,9 @@ export class Router {
     return this.#reachableRevision
   }
 
-  get nextHopsRevision(): number {
-    return this.#nextHopsRevision
+  /** Increases when another host's addresses or subnets change, but not when it announces or withdraws a prefix. */
+  get hostsRevision(): number {
+    return this.#hostsRevision
   }
 
   /** Prefixes of other nodes that this node's policy lets it route to. */
@@ -200,7 +201,7 @@ export class Router {
    * A next hop is an address through which we reach the node.
    */
   handleNextHopsChange(change: { before: readonly Address[]; after: readonly Address[] }): void {
-    this.#nextHopsRevision += 1
+    this.#hostsRevision += 1
     for (const hop of announcedNextHops(change.after)) this.nextHops.retain(hop)
     for (const hop of announcedNextHops(change.before)) this.nextHops.release(hop)
     for (const address of [...change.before, ...change.after]) {
@@ -245,6 +246,7 @@ export class Router {
     }
     if (isRoutePermitted(after) !== isRoutePermitted(before)) {
       this.#reachableRevision += 1
+      if (this.locals.isInPools(prefix)) this.#hostsRevision += 1
       this.#showToDocker(prefix, isRoutePermitted(after) ? 'routed' : 'unrouted')
     }
     this.kernel.clearFailure(key)

@@ -292,6 +292,28 @@ describe('opening the firewall', () => {
     assert.deepEqual(rules?.cluster, ['10.0.1.1/32', '172.16.4.0/22'].map(parsePrefixOrThrow))
   })
 
+  it('batches the announcements of other hosts, but admits a new host without that wait', () => {
+    const { cluster, first, second } = pair({ firewall: opening })
+    const admitted = () => wantedBy(first).opening?.cluster.map(({ text }) => text) ?? []
+    const before = first.desiredStates('opening').length
+    for (let count = 0; count < 10; count += 1) {
+      second.command({ type: 'announce', prefix: parsePrefixOrThrow(`192.168.${count}.0/24`) })
+      cluster.advance(300)
+    }
+    cluster.advance(1_000)
+    assert.ok(admitted().includes('192.168.9.0/24'))
+    const times = first.desiredStates('opening').length - before
+    assert.ok(times <= 5, `${times} times in 4 s`)
+    second.command({ type: 'withdraw', prefix: parsePrefixOrThrow('192.168.9.0/24') })
+    cluster.advance(1_000)
+    second.command({ type: 'withdraw', prefix: parsePrefixOrThrow('192.168.8.0/24') })
+    cluster.advance(300)
+    const node = testNode(100)
+    first.receive(node.signer(makeRecord(node, { claims: [makeClaim('172.16.8.0/22')] })))
+    cluster.advance(10)
+    assert.ok(admitted().includes('172.16.8.0/22'))
+  })
+
   it('does nothing without a bridge', () => {
     const { first } = pair({
       bridge: '',
