@@ -386,7 +386,7 @@ export class Agent {
     if (haveVotesChanged) publisher.scheduleVotePublish()
     if (prefixes.length === 0) return
     dataplane.reselect(prefixes)
-    for (const feature of features) feature.handleTopologyChange()
+    for (const feature of features) feature.handleTopologyChange(prefixes)
     const { pools } = this.#context.config
     if (!prefixes.some((prefix) => pools.some((pool) => overlaps(pool.prefix, prefix)))) return
     const isConcerned = claimant.isAffectedBy(prefixes)

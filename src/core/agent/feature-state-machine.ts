@@ -7,6 +7,7 @@ import type { Ipam } from '../addresses/ipam.ts'
 import type { ClusterState } from '../claims/cluster-state.ts'
 import type { KernelAccessForFeatures } from '../host/kernel-access-for-features.ts'
 import type { Family } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import type { ContainerListReplicator } from '../lists/container-list-replicator.ts'
 import type { LivenessTracker } from '../liveness/liveness-tracker.ts'
 import type { PathToPeer } from '../paths/path-to-peer.ts'
@@ -39,6 +40,7 @@ type ReadonlyPick<Component, Members extends keyof Component> = Readonly<Pick<Co
 export interface Base {
   readonly cluster: ReadonlyPick<ClusterState, 'subnetOf' | 'holder' | 'ownerOf'> & {
     readonly records: ReadonlyPick<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
+    readonly ownership: ReadonlyPick<ClusterState['ownership'], 'claimants'>
     readonly keptAddressOwners: ReadonlyPick<ClusterState['keptAddressOwners'], 'isEmpty'>
   }
   readonly liveness: ReadonlyPick<LivenessTracker, 'stateOf' | 'outages'>
@@ -77,8 +79,8 @@ export interface FeatureStateMachine {
   /** Called for every feature event, including events that are meant for other features. */
   handle(event: FeatureEvent): void
   handleRecordChange(change: RecordChange): void
-  /** Called when a subnet may have a new owner, or when a host has gone down or come back. */
-  handleTopologyChange(): void
+  /** Called when these prefixes may have a new owner, or when their host has gone down or come back. */
+  handleTopologyChange(prefixes: readonly Prefix[]): void
   /** Called when this host's links, routes or nftables tables may have changed. */
   handleKernelChange?(): void
   /** Called when a path to another host may have stopped answering probes, or works again. */

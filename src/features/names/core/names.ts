@@ -54,6 +54,7 @@ class Names implements FeatureStateMachine, ContainerNamesView {
   readonly #members = new Map<NodeId, PagedList>()
   readonly #recentlyOwned = new Map<string, ReadonlyMap<string, Address[]>>()
   revision = 0
+  #hadKeptAddresses = false
   #publishedContainers: readonly ContainerLeases[] | undefined
 
   constructor(context: AgentContext, base: Base) {
@@ -109,8 +110,14 @@ class Names implements FeatureStateMachine, ContainerNamesView {
     this.#announceChange(node)
   }
 
-  handleTopologyChange(): void {
-    this.#announceChange('everyone')
+  handleTopologyChange(prefixes: readonly Prefix[]): void {
+    const { ownership, keptAddressOwners } = this.#base.cluster
+    // A kept address belongs to a node that does not claim its subnet.
+    const mayBeKept = this.#hadKeptAddresses || !keptAddressOwners.isEmpty
+    this.#hadKeptAddresses = !keptAddressOwners.isEmpty
+    if (mayBeKept) return this.#announceChange('everyone')
+    for (const node of new Set(prefixes.flatMap(({ text }) => ownership.claimants(text))))
+      this.#announceChange(node)
   }
 
   handleKernelChange(): void {

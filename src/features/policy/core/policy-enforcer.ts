@@ -72,7 +72,7 @@ declare module '../../../core/vocabulary/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyChange'> {
+export interface PolicySource {
   readonly mode: 'projects' | 'policies'
   /** The value of the setting `isolate`. */
   readonly setting: 'declared' | 'projects' | 'policies'
@@ -95,6 +95,7 @@ export interface PolicySource extends Pick<FeatureStateMachine, 'handleTopologyC
   /** Handles an event. Returns true if `computePolicies` must be called again. */
   handle?(event: FeatureEvent): boolean
   handleRecordChange(change: RecordChange): void
+  handleTopologyChange(): void
   /** Catches up with the local containers, at a cost that depends only on how many have changed. */
   update?(): void
   /** Takes the full list of local containers, and returns the network policy that applies to each. */

@@ -9,6 +9,7 @@ import type {
   FeatureStateMachineFactory,
 } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall-resource.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
 import { findContainerListHeader, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { AgentContext } from '../../../core/step/agent-context.ts'
@@ -100,8 +101,8 @@ class LazyServicesLoader implements FeatureStateMachine {
     this.#loadedFeature?.handleRecordChange(change)
   }
 
-  handleTopologyChange(): void {
-    this.#loadedFeature?.handleTopologyChange()
+  handleTopologyChange(prefixes: readonly Prefix[]): void {
+    this.#loadedFeature?.handleTopologyChange(prefixes)
   }
 
   handlePathChange(): void {
