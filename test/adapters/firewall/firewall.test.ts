@@ -739,6 +739,26 @@ function rule(): void {
     await configure(nothing)
     assert.equal(sh('iptables-legacy -S'), '-P INPUT ACCEPT\n-P FORWARD DROP\n-P OUTPUT ACCEPT\n')
   })
+
+  test('reads legacy rules each time, because nothing reports their changes', async () => {
+    sh('iptables-legacy -P FORWARD DROP')
+    for (const _ of ['writes', 'finds nothing to do']) await configure(opening(4))
+    sh('iptables-legacy -D FORWARD 1')
+    assert.deepEqual((await configure(opening(4))).restored, ['opening'])
+  })
+
+  test('marks no connection beside a legacy table that no program can list', async () => {
+    sh('iptables-nft -P FORWARD DROP; iptables-legacy -S')
+    const folder = mkdtempSync(join(directory, 'programs-'))
+    for (const name of ['nft', 'iptables-nft', 'iptables-nft-save', 'iptables-nft-restore'])
+      sh(`ln -s "$(command -v ${name})" ${folder}`)
+    const { PATH } = environmentForChildPrograms
+    environmentForChildPrograms.PATH = folder
+    await configure(opening(4)).finally(() => Object.assign(environmentForChildPrograms, { PATH }))
+    const table = sh('nft list table inet starling-forward')
+    assert.match(table, /meta mark set meta mark \| 0x53/)
+    assert.doesNotMatch(table, /ct mark set 0x83/)
+  })
 }
 
 function changes(): void {
