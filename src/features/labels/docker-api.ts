@@ -205,10 +205,13 @@ const indexById = memoized(
   (containers: readonly ListedContainer[]) => new Map(containers.map((each) => [idOf(each), each])),
 )
 
+/** All lists share these texts, whatever their filters and however old they are. */
+const encodeSummary = memoized((container: ListedContainer) => JSON.stringify(summaryOf(container)))
+
 function* encodeList(containers: readonly ListedContainer[]): Generator<string> {
   let piece = '['
   for (const [at, container] of containers.entries()) {
-    piece += (at > 0 ? ',' : '') + JSON.stringify(summaryOf(container))
+    piece += (at > 0 ? ',' : '') + encodeSummary(container)
     if (piece.length < pieceLength) continue
     yield piece
     piece = ''
