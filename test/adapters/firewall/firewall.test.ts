@@ -742,9 +742,13 @@ function rule(): void {
 
   test('reads legacy rules each time, because nothing reports their changes', async () => {
     sh('iptables-legacy -P FORWARD DROP')
-    for (const _ of ['writes', 'finds nothing to do']) await configure(opening(4))
+    const withHosts = (count: number): HostFirewall => ({
+      opening: { ...usualRules, cluster: usualRules.cluster.slice(0, count) },
+    })
+    for (const count of [1, 2]) await configure(withHosts(count))
     sh('iptables-legacy -D FORWARD 1')
-    assert.deepEqual((await configure(opening(4))).restored, ['opening'])
+    await configure(withHosts(3))
+    assert.equal(forward('iptables-legacy'), `-P FORWARD DROP\n-A FORWARD ${jump}\n${late}`)
   })
 
   test('marks no connection beside a legacy table that no program can list', async () => {
