@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { test } from 'node:test'
 import { isFileAsWritten } from '../../../../src/adapters/host/own-files.ts'
 import { decodeOwnState, packOwnState } from '../../../../src/adapters/store/state-file-codec.ts'
@@ -14,6 +14,7 @@ import {
   toPeerInfo,
   toStatusResponse,
 } from '../../../../src/api/status-response.ts'
+import { parseJournal } from '../../../../src/cli/changes/journal-file.ts'
 import { readEnforcedSettings } from '../../../../src/config/enforced-settings.ts'
 import type { AgentView } from '../../../../src/core/vocabulary/view.ts'
 import { MountedFiles } from '../../../../src/features/compose/mounted-files.ts'
@@ -33,7 +34,7 @@ type Opened = Awaited<ReturnType<typeof openFiles>>
 const released = join(projectRoot, 'test/released')
 const releases = readdirSync(released).filter((name) => /^\d+\.\d+\.\d+-/.test(name))
 
-test('no release has lost its files', () => assert.ok(releases.length >= 10, releases.join()))
+test('no release has lost its files', () => assert.ok(releases.length >= 11, releases.join()))
 
 for (const release of releases)
   test(`the files of ${release} open whole`, (t) =>
@@ -47,7 +48,7 @@ for (const release of releases)
       for (const [topic, expected] of Object.entries(report.agent))
         await t.test(topic, () => assert.deepEqual(trimLike(expected, today.get(topic)), expected))
       await t.test('credentials', () => checkCredentials(opened, report))
-      await t.test('journal', () => checkJournal(opened, report, join(directory, 'etc')))
+      await t.test('journal', () => checkJournal(opened, report, join(released, release)))
       if (existsSync(join(released, release, 'state/docker-labels')))
         await t.test('labels', () => checkLabels(opened, report))
       if (existsSync(join(released, release, 'state/docker-network')))
@@ -90,7 +91,9 @@ async function copyFiles(from: string, directory: string): Promise<void> {
   await cp(join(from, 'state'), join(directory, 'state'), { recursive: true })
   await mkdir(join(directory, 'etc'))
   for (const name of (await readdir(join(from, 'etc'))).sort()) {
-    const text = moveEtc(await readFile(join(from, 'etc', name), 'utf8'), directory)
+    const original = await readFile(join(from, 'etc', name), 'utf8')
+    const hasChecksums = parseJournal(original).entries.length > 0
+    const text = hasChecksums ? original : moveEtc(original, directory)
     await writeFile(join(directory, 'etc', name), text, { mode: 0o600 })
   }
 }
@@ -144,16 +147,18 @@ function checkCredentials({ snapshot: { own } }: Opened, report: Report): void {
   assert.ok(hex(own.credentials).includes(revocation))
 }
 
-function checkJournal({ journal }: Opened, report: Report, etc: string): void {
+function checkJournal({ journal }: Opened, report: Report, fixture: string): void {
   assert.deepEqual(journal.otherLines, [])
   const rules = journal.entries.flatMap((each) => (each.kind === 'ufw' ? each.rule : []))
   assert.deepEqual(rules.sort(), report.ufwRules.toSorted())
-  if (!existsSync(join(etc, 'journal'))) return
+  if (!existsSync(join(fixture, 'etc/journal'))) return
   const files = journal.entries.flatMap((each) =>
-    each.kind === 'file' && isFileAsWritten(each) ? each.path : [],
+    each.kind === 'file' && isFileAsWritten({ ...each, path: moveEtc(each.path, fixture) })
+      ? basename(each.path)
+      : [],
   )
   for (const name of ['cluster.key', 'cluster.key.changes', 'starling.yaml'])
-    assert.ok(files.includes(join(etc, name)), name)
+    assert.ok(files.includes(name), name)
 }
 
 function checkLabels({ labels }: Opened, { containers, agent }: Report): void {
