@@ -69,6 +69,7 @@ export class Dataplane {
   /**
    * True if the kernel matches the desired state:
    * - it has exactly the wanted routes, and uses them;
+   * - its firewall admits the prefixes of those routes;
    * - the bridge has a gateway address in each subnet on which this node has a confirmed claim.
    */
   get matchesDesiredState(): boolean {
@@ -80,7 +81,8 @@ export class Dataplane {
       !isSearching &&
       this.router.isSettled &&
       this.router.states.areAllRoutesInUse &&
-      this.resources.isBridgeSettled
+      this.resources.isBridgeSettled &&
+      !this.resources.forwardRules.lagsBehindRoutes
     )
   }
 

@@ -14,6 +14,7 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
+import { isDeepEqual } from '../step/equal.ts'
 import { createThrottledCache, type FirewallDeps, firewallResource } from './firewall-resource.ts'
 import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -29,13 +30,25 @@ interface ForwardRulesDeps extends FirewallDeps {
   mayHaveContainers(): boolean
 }
 
+export interface ForwardRulesResource extends KernelResource<DesiredForwardRules | undefined> {
+  /** True while the kernel's rules may treat a routed prefix as a stranger. A failed write is a problem of its own. */
+  readonly lagsBehindRoutes: boolean
+}
+
 export function createForwardRulesResource(
   context: AgentContext,
   deps: ForwardRulesDeps,
-): KernelResource<DesiredForwardRules | undefined> {
+): ForwardRulesResource {
   const { router, recheck, own, forwarding, subnets, activeSubnets, extraPrefixes } = deps
   const { firewall } = context.config
   const throttledCache = createThrottledCache<DesiredForwardRules>(context, recheck)
+  let computed: { readonly revision: number; readonly cluster: readonly Prefix[] } | undefined
+  let written: readonly Prefix[] | 'failed' | undefined
+  const describeCurrentCluster = () => {
+    const addresses = describeCluster(context, deps)
+    computed = { revision: router.reachableRevision, cluster: addresses.cluster }
+    return addresses
+  }
   const resource = firewallResource(context, 'opening', () => {
     const isPurged = router.mode === 'purged'
     // A purge must not open the remaining containers to strangers.
@@ -48,6 +61,7 @@ export function createForwardRulesResource(
       : undefined
     const settings = { opens, allowFrom, announced, policy }
     const needsCluster = needsForwardRules(settings)
+    if (!needsCluster) computed = undefined
     if (!needsCluster && !policy) return undefined
     const localState = [
       settings,
@@ -67,7 +81,7 @@ export function createForwardRulesResource(
       ...describeHost(context, deps),
       // Only the policy is left, so the steps of a purge need not rewrite anything.
       ...(isPurged && !needsCluster && { subnets: [], activeSubnets: [], uplinks: [], links: [] }),
-      ...(needsCluster ? describeCluster(context, deps) : { remoteSubnets: [], cluster: [] }),
+      ...(needsCluster ? describeCurrentCluster() : { remoteSubnets: [], cluster: [] }),
     }))
   })
   let withholdsAddresses = firewall?.allowFrom !== undefined
@@ -76,7 +90,13 @@ export function createForwardRulesResource(
     get withholdsAddresses() {
       return withholdsAddresses
     },
+    get lagsBehindRoutes() {
+      if (!computed || written === 'failed') return false
+      const isCurrent = computed.revision === router.reachableRevision
+      return !isCurrent || !isDeepEqual(computed.cluster, written)
+    },
     handleOutcome(desired, outcome) {
+      written = outcome.error === undefined ? desired?.cluster : 'failed'
       // Only a missing table leaves the containers open. Other failures concern the rules that accept.
       if (!outcome.isAbsent) withholdsAddresses = false
       for (const family of outcome.dropPoliciesSet ?? [])

@@ -16,7 +16,7 @@ import type { AgentEvent } from '../vocabulary/event.ts'
 import { BridgeResource } from './bridge-resource.ts'
 import { nftTableResource } from './firewall-resource.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
-import { createForwardRulesResource } from './forward-rules.ts'
+import { createForwardRulesResource, type ForwardRulesResource } from './forward-rules.ts'
 import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
 import { createMasqueradeResource } from './masquerade.ts'
@@ -42,6 +42,7 @@ export class HostResources {
   readonly survey: FirewallSurvey
   readonly activity: PathActivityMonitor
   readonly bridge: BridgeResource
+  readonly forwardRules: ForwardRulesResource
   readonly reconciler: Reconciler
   readonly #context: AgentContext
   readonly #deps: HostResourcesDeps
@@ -83,6 +84,10 @@ export class HostResources {
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
+    this.forwardRules = createForwardRulesResource(context, {
+      ...shared,
+      forwarding: this.#forwarding,
+    })
     // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
     // behind. An enabled feature overrides this default by calling `maintainTable`.
     const featureTables = (context.config.featureTables ?? [])
@@ -92,7 +97,7 @@ export class HostResources {
       bridge: this.bridge,
       forwarding: this.#forwarding,
       masquerade: createMasqueradeResource(context, shared),
-      opening: createForwardRulesResource(context, { ...shared, forwarding: this.#forwarding }),
+      opening: this.forwardRules,
       guard: createTunnelGuardResource(context, shared),
       tunnel: createTunnelResource(context, shared),
       killSwitch: createKillSwitchResource(context, shared),
