@@ -5,7 +5,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ConntrackCleaner } from './conntrack-cleaner.ts'
 import { decideContainerStart } from './core/container-start.ts'
-import type { PolicyView } from './core/policy-enforcer.ts'
+import type { PolicyView } from './core/policy-view.ts'
 
 /**
  * The longest wait for a new container's policy rules to reach the kernel. It is shorter than the CNI plugin's

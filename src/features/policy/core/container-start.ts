@@ -5,7 +5,7 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { diffByIdentity } from '../../../core/step/diff-by-identity.ts'
 import { formatEnforcementObstacle } from './obstacles.ts'
-import type { PolicyView } from './policy-enforcer.ts'
+import type { PolicyView } from './policy-view.ts'
 import type { LocalContainer } from './rules/rule-inputs.ts'
 
 export interface ContainerStartDecision {

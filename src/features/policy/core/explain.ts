@@ -8,7 +8,7 @@ import {
   formatPorts,
   rulesThatAllowConnection,
 } from './allowed/network-policy.ts'
-import type { PolicyView } from './policy-enforcer.ts'
+import type { PolicyView } from './policy-view.ts'
 import type { PolicyDirection } from './rules/connection-rules.ts'
 
 interface PolicyQuery extends ConnectionToEvaluate {

@@ -5,7 +5,6 @@
  * `BridgePortMatcher`. After a restart, the old rules remain in force until both inputs have loaded.
  */
 
-import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { Base, FeatureStateMachine } from '../../../core/agent/feature-state-machine.ts'
 import { nftTableResource } from '../../../core/host/firewall-resource.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -24,12 +23,9 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { FeatureEvent } from '../../../core/vocabulary/event.ts'
-import type { Problem } from '../../../core/vocabulary/note.ts'
 import type { EnforcedPolicy } from '../../offers.ts'
-import type { AddressGroups } from './allowed/address-groups.ts'
-import { allowedPorts, type ContainerNetworkPolicy } from './allowed/network-policy.ts'
+import { allowedPorts } from './allowed/network-policy.ts'
 import { asksForProjects, memberListNames } from './fields.ts'
-import type { EnforcementObstacle } from './obstacles.ts'
 import { AddressReuseGuard } from './placement/address-reuse-guard.ts'
 import { BridgePortMatcher } from './placement/bridge-port-matcher.ts'
 import {
@@ -37,6 +33,8 @@ import {
   type ObservedBridgeAndPorts,
 } from './placement/bridge-ports.ts'
 import { ContainerProblemReporter } from './placement/container-problem-reporter.ts'
+import type { PolicySource } from './policy-source.ts'
+import type { PolicyView } from './policy-view.ts'
 import { buildPolicyTable, declaredOnlySetName } from './rules/connection-rules.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './rules/gateways.ts'
 import { postponeIsolation } from './rules/postponed-isolation.ts'
@@ -63,79 +61,6 @@ declare module '../../../core/vocabulary/effect.ts' {
        */
       | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
   }
-}
-
-declare module '../../../core/vocabulary/view.ts' {
-  interface AgentView {
-    readonly policy?: PolicyView
-  }
-}
-
-/** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource {
-  readonly mode: 'projects' | 'policies'
-  /** The value of the setting `isolate`. */
-  readonly setting: 'declared' | 'projects' | 'policies'
-  readonly isolatesProjects?: boolean
-  /** False if no container of this host is isolated, or admitted by one that is. Valid after `update`. */
-  readonly needsRules: boolean
-  /** True if `update` must be called again, even for the same containers. */
-  readonly isOutdated?: boolean
-  readonly groups: AddressGroups
-  /**
-   * True once enough policy data has loaded to generate firewall rules. Until then, the kernel keeps the rules from
-   * the agent's previous run.
-   */
-  readonly isKnown: boolean
-  /**
-   * True while the data needed to compute policies is loading. Becomes false early if loading takes so long that the
-   * delay is reported as a problem.
-   */
-  readonly isLoading?: boolean
-  /** Handles an event. Returns true if `computePolicies` must be called again. */
-  handle?(event: FeatureEvent): boolean
-  handleRecordChange(change: RecordChange): void
-  handleTopologyChange(): void
-  /** Catches up with the local containers, at a cost that depends only on how many have changed. */
-  update?(): void
-  /** Takes the full list of local containers, and returns the network policy that applies to each. */
-  computePolicies(containers: readonly ContainerLeases[]): ContainerNetworkPolicy[]
-  /**
-   * Returns a container's policy identity. Containers with the same identity are treated alike by all policies. The
-   * result depends only on the lease, which may come from an earlier run of the agent.
-   */
-  identityOf(lease: Lease): ContainerNetworkPolicy['identity']
-  /** Brings the addresses in `groups` up to date. */
-  updateGroups(): void
-  problems(): Problem[]
-  find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
-  /**
-   * Estimates when other hosts will accept traffic from the new container at `address`. If this is implemented, the
-   * container's start is delayed until then.
-   */
-  admittedAt?(address: string): Millis
-}
-
-export interface PolicyView {
-  /** This host's containers, each with the network policy that should apply to it. */
-  readonly containers: readonly LocalContainer[]
-  /**
-   * The containers whose rules were last written to the kernel. Undefined before this process's first write, and after
-   * a failed write.
-   */
-  readonly containersInKernel: readonly LocalContainer[] | undefined
-  /** True while this host has nothing to isolate. It then has no rules. */
-  readonly isIdle: boolean
-  /** True if the bridge's ports must be read. Otherwise `containers` is empty. */
-  readonly needsPorts: boolean
-  readonly source: Pick<
-    PolicySource,
-    'setting' | 'isolatesProjects' | 'isKnown' | 'find' | 'admittedAt'
-  >
-  /** Why this host cannot enforce network policy, or undefined if it can. */
-  readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
-  readonly gateways: readonly GatewayAndNodeAddress[]
-  containerAt(address: string): LocalContainer | undefined
 }
 
 /** The minimum time between two nftables writes. Changes in between are batched into one transaction. */

@@ -21,7 +21,8 @@ import {
   unrestrictedPolicy,
 } from '../../allowed/network-policy.ts'
 import { unknownContainerIdentity } from '../../placement/address-reuse-guard.ts'
-import { PolicyEnforcer, type PolicySource } from '../../policy-enforcer.ts'
+import { PolicyEnforcer } from '../../policy-enforcer.ts'
+import type { PolicySource } from '../../policy-source.ts'
 import {
   matchesLabelSelector,
   type NetworkPolicy,

@@ -1,25 +1,15 @@
-/** Isolates containers by their networks, labels and projects, and publishes the project and names of each local container. */
+/** Keeps the isolation of this host's containers up to date with the members that every host publishes, this one included. */
 
-import {
-  declarationOf,
-  defaultNetworkOf,
-  isConfined,
-  isInternalOnly,
-  type NetworkDeclaration,
-  networksLabelKey,
-  spanningNetworksOf,
-} from '../../../../../core/addresses/declared-networks.ts'
 import {
   type ContainerLeases,
   isPlaceholderLease,
   type Lease,
 } from '../../../../../core/addresses/lease.ts'
-import type { Workload } from '../../../../../core/addresses/workload.ts'
 import type {
   Base,
   FeatureStateMachineFactory,
 } from '../../../../../core/agent/feature-state-machine.ts'
-import { overlaps, type Prefix } from '../../../../../core/ip/prefix.ts'
+import { overlaps } from '../../../../../core/ip/prefix.ts'
 import { allLinesOfList, emptyPagedList, type PagedList } from '../../../../../core/lists/pages.ts'
 import type { PublishedContainerList } from '../../../../../core/lists/published-container-list.ts'
 import {
@@ -36,21 +26,27 @@ import type { Problem } from '../../../../../core/vocabulary/note.ts'
 import { composeListName } from '../../../../offers.ts'
 import type { AddressGroups } from '../../allowed/address-groups.ts'
 import {
-  type AllowRule,
   type ContainerNetworkPolicy,
-  type IngressOrEgressPolicy,
   type PolicyPeer,
   unrestrictedPolicy,
 } from '../../allowed/network-policy.ts'
 import { asksForProjects, memberListNames } from '../../fields.ts'
-import { PolicyEnforcer, type PolicySource } from '../../policy-enforcer.ts'
+import { PolicyEnforcer } from '../../policy-enforcer.ts'
+import type { PolicySource } from '../../policy-source.ts'
 import { isolationSetName } from '../../rules/connection-rules.ts'
 import { policyTable } from '../../table.ts'
 import { AdmittedNames, anyContainerKey } from './admitted-names.ts'
 import { CachedMemberGuard } from './cached-member-guard.ts'
-import { decodeProjectNameForDisplay, encodeProjectName } from './encoded-names.ts'
-import { type AllowedClient, parsePolicyLabels, withoutClusterDomain } from './labels.ts'
-import { encodeProjectAndContainerNames, serializeProjectMember } from './member-list.ts'
+import {
+  displayNameOf,
+  identityOf,
+  isMetadataComplete,
+  isolationOf,
+  openEgress,
+  type PeerFactory,
+} from './container-isolation.ts'
+import { withoutClusterDomain } from './labels.ts'
+import { serializeProjectMember } from './member-list.ts'
 import { membersInComposeList } from './members-in-compose-list.ts'
 import { NameCollisionDetector } from './name-collision-detector.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './project-address-groups.ts'
@@ -67,17 +63,6 @@ interface ComputedIsolation {
   readonly groupReferences: readonly AddressGroupReference[]
   /** True if a label admits addresses in the pool, which may be those of any container. */
   readonly admitsByAddress: boolean
-}
-
-/**
- * Creates the `PolicyPeer` values that say whom a rule allows. `project` matches all containers in a project, and
- * `named` matches all containers with a given name.
- */
-interface PeerFactory {
-  project(word: string): PolicyPeer
-  named(name: string): PolicyPeer
-  network(name: string, defaultOfProject: string | undefined): PolicyPeer
-  addresses(prefix: Prefix): PolicyPeer
 }
 
 class ProjectPolicySource implements PolicySource {
@@ -356,115 +341,3 @@ class ProjectPolicySource implements PolicySource {
 
 const fingerprintLeases = (leases: readonly Lease[]): string =>
   leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
-
-const allowPublishedPorts: AllowRule = {
-  peers: [{ kind: 'published' }],
-  ports: 'all',
-  by: 'its runtime',
-}
-const openEgress = unrestrictedPolicy('projects limit only who calls a container')
-
-const displayNameOf = ({ naming, address }: Lease): string => naming?.names[0] ?? address.text
-
-function isolationOf(
-  leases: ContainerLeases,
-  groups: PeerFactory,
-  { isolatesProjects }: { readonly isolatesProjects: boolean },
-): ContainerNetworkPolicy {
-  const [lease] = leases
-  const { workload = {} } = lease
-  const project = encodeProjectName(workload)
-  const own = [...(workload.labels ?? []), ...(workload.memberLabels ?? [])]
-  const imageLabels = [...(workload.imageLabels ?? []), ...(workload.memberImageLabels ?? [])]
-  const ignored = imageLabels.map(([key]) => key)
-  const declaration = declarationOf(workload)
-  const declared = declaration && policyOfNetworks(declaration, workload, groups)
-  const egress = declared?.egress ?? openEgress
-  const facts = { name: displayNameOf(lease), identity: identityOf(lease), egress, ignored }
-  const ownRules = (): AllowRule[] =>
-    declared?.ingress.rules?.slice() ?? [
-      ...(project
-        ? [{ peers: [groups.project(project)], ports: 'all', by: 'its project' } as const]
-        : []),
-      allowPublishedPorts,
-    ]
-  // Honour the image's `starling.allow` label only if the container has no Compose project. An image must never widen
-  // access, and a container without a project accepts everything by default, so the label can only restrict access.
-  const restrictingImageLabels =
-    project || declared ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
-  const labels = parsePolicyLabels(
-    own.some(([key]) => key === 'starling.allow') ? own : [...own, ...restrictingImageLabels],
-  )
-  if ('mistake' in labels)
-    return {
-      ...facts,
-      ...labels,
-      ingress: { rules: ownRules(), reason: `its label ${labels.mistake}` },
-    }
-  const { allowed, routes } = labels
-  const hasLabel = allowed !== undefined || ignored.includes('starling.allow')
-  const isInIsolatedProject = project !== undefined && isolatesProjects
-  if (!declared && !hasLabel && !isInIsolatedProject) {
-    const lacked = isolatesProjects ? 'no project' : 'no network of starling compose'
-    return {
-      ...facts,
-      routes,
-      ingress: unrestrictedPolicy(`it has ${lacked}, and no label starling.allow`),
-    }
-  }
-  const rules = ownRules()
-  for (const { client, ports } of allowed ?? [])
-    rules.push({ peers: [peerOf(client, groups)], ports, by: 'its label starling.allow' })
-  const reason =
-    project && isInIsolatedProject
-      ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
-      : 'it has the label starling.allow'
-  return { ...facts, routes, ingress: { rules, reason: declared?.ingress.reason ?? reason } }
-}
-
-/** As in Docker, a container with only internal networks has neither a way out nor published ports. */
-function policyOfNetworks(
-  declaration: NetworkDeclaration,
-  workload: Workload,
-  groups: PeerFactory,
-): Record<'ingress' | 'egress', IngressOrEgressPolicy> {
-  const names = spanningNetworksOf(declaration).map(({ name }) => name)
-  const rules = names.map((name): AllowRule => {
-    const isDefault = name === defaultNetworkOf(workload.project ?? '')
-    const peer = groups.network(name, isDefault ? encodeProjectName(workload) : undefined)
-    return { peers: [peer], ports: 'all', by: `the network ${name}` }
-  })
-  if (declaration.networks.length === 0) {
-    const closed = { rules, reason: `its label ${networksLabelKey} names no network` }
-    return { ingress: closed, egress: closed }
-  }
-  const reason = `a caller must share its network ${names.join(' or ')}`
-  return {
-    ingress: {
-      rules: isInternalOnly(declaration) ? rules : [...rules, allowPublishedPorts],
-      reason,
-    },
-    egress: isConfined(declaration)
-      ? { rules, reason: `a server must share its internal network ${names.join(' or ')}` }
-      : openEgress,
-  }
-}
-
-const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')
-
-/**
- * True once the container runtime has sent the container's labels, or if no labels are expected. Docker may send them
- * later than the container's name.
- */
-function isMetadataComplete(lease: ContainerLeases[0]): boolean {
-  const { door } = lease.attachment
-  return (
-    lease.workload !== undefined ||
-    (door !== 'cni' && door !== 'docker' && !isPlaceholderLease(lease))
-  )
-}
-
-function peerOf(caller: AllowedClient['client'], peers: PeerFactory): PolicyPeer {
-  if (typeof caller === 'object') return peers.addresses(caller)
-  return caller === '*' ? { kind: 'anyone' } : peers.named(caller)
-}
