@@ -317,8 +317,9 @@ class ProjectPolicySource implements PolicySource {
   }
 
   #publishMembers(changed: readonly ContainerLeases[]): void {
+    // Leases that end before the first call, as after a reboot, never appear in `changed`.
     if (
-      changed.length > 0 &&
+      (changed.length > 0 || !this.#hasPublished) &&
       this.#initialLeaseFingerprint &&
       this.#initialLeaseFingerprint !== fingerprintLeases(this.#base.ipam.view().leases())
     )

@@ -231,3 +231,14 @@ test('only an open container starts if old connections of its address cannot be 
   assert.match(isolated ?? '', /EINVAL.*modprobe/)
   assert.equal(open, undefined)
 })
+
+test('after a reboot that has ended all leases, a host writes its rules without a peer', () => {
+  const [cluster, host] = startHostPair()
+  const witness = { bootId: 'earlier', path: '', inode: '' }
+  runContainer([cluster, host], 'db.shop', { witness })
+  cluster.advance(5_000)
+  host.kernel.reboot()
+  host.restart({ ...hostOptionsWithPolicyFeature, hasSeeds: true }).push(fakeBridgeAndPortsEvent())
+  cluster.advance(1_000)
+  assert.deepEqual(host.agent.view().policy?.containersInKernel, [])
+})
