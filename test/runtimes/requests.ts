@@ -6,6 +6,9 @@ import { until } from '../../simulations/lab/poll.ts'
 
 const requestScript = new URL('./requests-inside.ts', import.meta.url).pathname
 
+/** busybox's httpd queues nine connections. On a busy machine it would drop any more, which looks like a loss of ours. */
+const pendingBelowBacklog = 8
+
 interface RequestResult {
   /** When the request began. */
   readonly startedAtMs: number
@@ -15,11 +18,16 @@ interface RequestResult {
 }
 
 /** `site` is the Host header, if it differs from the URL's. */
-export async function startRequests({ namespace }: LabHost, url: string, site = '') {
+export async function startRequests(
+  { namespace }: LabHost,
+  url: string,
+  site = '',
+  pendingMax = pendingBelowBacklog,
+) {
   const answers: RequestResult[] = []
   const program = await LineBasedProcess.startInNamespace(
     namespace,
-    [process.execPath, requestScript, url, site],
+    [process.execPath, requestScript, url, site, `${pendingMax}`],
     ([at, ...words]) =>
       answers.push({ startedAtMs: Number(at), endedAtMs: Date.now(), text: words.join(' ') }),
   )

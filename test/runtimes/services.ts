@@ -99,7 +99,8 @@ export async function testExamplesInServicesGuide(
   await t.test(
     'new connections avoid a dead host within 5 s, and its container returns after the boot',
     async () => {
-      await using requests = await startRequests(lanClient, url)
+      // Requests that hang must not hold up the next ones, which tell when the dead host is avoided.
+      await using requests = await startRequests(lanClient, url, '', Number.POSITIVE_INFINITY)
       await requests.waitForResult(`200 ${await apiOn(h2)}`)
       await h2.host.disconnect()
       const cutAt = Date.now()
