@@ -250,7 +250,8 @@ class Services implements FeatureStateMachine {
 
   #scheduleReview(stale?: 'own' | 'nodes'): void {
     if (stale) this.#isStale[stale] = true
-    this.#timer.dueBy(Math.max(this.#context.now, this.#lastReview.at + minReviewIntervalMs))
+    const soonest = this.#context.now + this.#lan.reviewDelayMs
+    this.#timer.dueBy(Math.max(soonest, this.#lastReview.at + minReviewIntervalMs))
   }
 
   #handleRulesApplied(): void {

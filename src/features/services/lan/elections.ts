@@ -78,7 +78,7 @@ export function runLanAddressElections(
     if (actions.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
     // Report the election result before adding the address to the interface. Otherwise the core would see the new
     // address and assume that the operator had configured it.
-    reportOutcomes()
+    if (actions.length > 0) reportOutcomes()
     state.hasFailed = true
     if (!candidacy || actions.includes('probe')) state.probeError = undefined
     for (const action of actions)

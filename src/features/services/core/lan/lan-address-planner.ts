@@ -10,6 +10,7 @@ import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { AgentContext } from '../../../../core/step/agent-context.ts'
 import { isDeepEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
+import type { Millis } from '../../../../core/step/rng.ts'
 import type { Problem } from '../../../../core/vocabulary/note.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isConfirmedOwnerOfLanAddress, type ServiceListing } from '../listing.ts'
@@ -75,6 +76,8 @@ export interface LanReachabilityCheck {
  */
 const discardPort = 9
 
+const reviewDelay = { msPerAddress: 2, msMax: 100 }
+
 export class LanAddressPlanner {
   readonly requests: RequestsForLanAddresses
   readonly #context: AgentContext
@@ -115,6 +118,17 @@ export class LanAddressPlanner {
 
   get hasLocalRequests(): boolean {
     return this.#plans.length > 0
+  }
+
+  /**
+   * How long a review waits for further changes. Each review plans all addresses, so one after every address that this
+   * host takes would hold up the takeover of the next.
+   */
+  get reviewDelayMs(): Millis {
+    return Math.min(
+      reviewDelay.msMax,
+      reviewDelay.msPerAddress * Math.max(0, this.#plans.length - 1),
+    )
   }
 
   /** The services' LAN addresses that are currently configured on this host's interfaces. */
@@ -248,7 +262,7 @@ export class LanAddressPlanner {
     publishedRequests: readonly PublishedLanAddressRequest[],
   ): PlanForLanAddress {
     const containers = this.#containers.filter((each) =>
-      includesAddress(addressesOf(each), address),
+      each.labels.lan.some((label) => label.address.text === address.text),
     )
     const cause = this.#whyUnusable(address)
     if (cause) {

@@ -9,6 +9,7 @@ import type { Address } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
 import type { AgentContext } from '../../../../core/step/agent-context.ts'
+import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import { compareStrings } from '../../../../core/text/compare-strings.ts'
 import type { Problem } from '../../../../core/vocabulary/note.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
@@ -165,9 +166,9 @@ function buildOwnRequests(
     // While this host is off the LAN, do not make a new request for the address. Keep an existing request, so that it
     // does not lose its seniority.
     if (!hostAddressOnLan && !old) continue
-    const ports = own
-      .flatMap(({ labels }) => labels.lan)
-      .flatMap((each) => (each.address.text === address.text ? each.ports : []))
+    const ports = fastFlatMap(own, ({ labels }) => labels.lan)
+      .filter((each) => each.address.text === address.text)
+      .flatMap((each) => each.ports)
     const request = {
       address,
       ...computeSeniorityTimestamps(service, requesters, Math.floor(context.wallMs / 1_000)),

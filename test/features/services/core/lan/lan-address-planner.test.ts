@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { address as addressOf } from '../../../../../src/core/ip/address.ts'
-import { servicesTable } from '../../../../../src/features/services/core/table.ts'
+import { lanAddressTable, servicesTable } from '../../../../../src/features/services/core/table.ts'
 import type { TestHost } from '../../../../core/agent/harness.ts'
 import { runContainer, serviceProblemsOf, startCluster } from '../hosts.ts'
 
@@ -102,4 +102,25 @@ test("a service that shares the address fails over without the owner, and does n
   old.stop()
   runContainer(cluster, a, 'web.new', on(a, '80'))
   assert.deepEqual(portsOf(a), ['udp dport 53', 'tcp dport 80'])
+})
+
+test('a host that takes five of fifty addresses in a row plans them again only once', () => {
+  const [cluster, a] = startCluster(1)
+  const fifty = Array.from(
+    { length: 50 },
+    (_, at) => addressOf(4, (a.address.value | 0xff00n) + BigInt(at)).text,
+  )
+  runContainer(cluster, a, 'web.shop', { lan: fifty.map((each) => `${each}:80`).join(' ') })
+  cluster.advance(1_000)
+  const before = a.desiredStates(lanAddressTable).length
+  // An unconfirmed holder mutes the address in that table.
+  const tenure = { since: 0, host: a.address, wasCutOff: true }
+  for (let count = 1; count <= 5; count += 1) {
+    const outcome = { tenure, takenAt: 5, stranger: undefined }
+    const outcomes = new Map(fifty.slice(0, count).map((each) => [each, outcome]))
+    a.push({ type: 'lan-elected', outcomes })
+    cluster.advance(20)
+  }
+  cluster.advance(1_000)
+  assert.equal(a.desiredStates(lanAddressTable).length - before, 1)
 })
