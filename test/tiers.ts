@@ -79,7 +79,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
 
 /** Files that assert a rate or a delay, start many agents at once, or need a core for long. At most one other file runs alongside them. */
 export const cpuIntensiveTestGlobs: readonly string[] = [
-  'test/**/e2e/{attacks-by-bytes,cluster,kernel-notification-flood,names,nat}.test.ts',
+  'test/**/e2e/{attacks-by-bytes,attacks-by-record,cluster,kernel-notification-flood,names,nat}.test.ts',
   'test/features/{cni+fast-path+names+policy+services,fast-path+policy+services}/*/*.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
