@@ -116,7 +116,7 @@ test('hosts with only Docker and the image', (t) =>
         assert.match(await h2.sh(`cat /proc/${pid}/status`), /^Uid:\s+65534.*^CapPrm:\s+0+$/ms)
         await h2.sh(`trap 'docker start starling' EXIT; docker stop starling; kill -9 ${pid}
         ${fetchFrom('two', 'one.shop.starling.internal')}`)
-        await waitUntilOk(h2)
+        await waitUntilOk(h1, '--cluster')
       },
     )
 
