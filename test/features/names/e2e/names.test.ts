@@ -269,10 +269,12 @@ test('names', (t) =>
         '-e',
         server,
       ])
+      // NAT would also redirect any later query that happens to get the same source port.
       await runShellCommand(
         outside,
-        `nft 'table ip slow { chain in { type nat hook prerouting priority 0;
-        udp dport 53 @th,168,32 0x${Buffer.from('slow').toString('hex')} redirect to 5300; }; }'`,
+        `nft 'table ip slow { chain in { type filter hook prerouting priority 0;
+        udp dport 53 @th,168,32 0x${Buffer.from('slow').toString('hex')} udp dport set 5300; }
+        chain out { type filter hook output priority 0; udp sport 5300 udp sport set 53; }; }'`,
       )
       const file = join(lab.directory, 'slow')
       await writeFile(file, 'slow.test A\n')
