@@ -195,7 +195,8 @@ class Services implements FeatureStateMachine {
       for (const { name } of this.#directory.all())
         if (serviceDisplayName(name) === event.name) this.#publisher.forget(name)
     } else return
-    this.#scheduleReview('own')
+    if (event.type === 'ports-checked') this.#scheduleReviewOfContainers('own')
+    else this.#scheduleReview('own')
   }
 
   handleRecordChange(): void {
@@ -221,7 +222,8 @@ class Services implements FeatureStateMachine {
   flush(): void {
     const { ipam, featureViews } = this.#base
     const hasOtherCopies = this.#observations.updateCopies(featureViews.declaredNetworks)
-    if (hasOtherCopies || ipam.containers !== this.#lastReview.leases) this.#scheduleReview('own')
+    if (hasOtherCopies || ipam.containers !== this.#lastReview.leases)
+      this.#scheduleReviewOfContainers('own')
     if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 
@@ -230,7 +232,7 @@ class Services implements FeatureStateMachine {
     const orphans = hasNodeLeft ? this.#directory.listingsOf(node) : []
     this.#directory.update(node, diffPagedLists(before, after))
     if (orphans.length > 0) this.#inherit(orphans)
-    this.#scheduleReview()
+    this.#scheduleReviewOfContainers()
   }
 
   /**
@@ -248,9 +250,14 @@ class Services implements FeatureStateMachine {
     this.#isStale.own = true
   }
 
-  #scheduleReview(stale?: 'own' | 'nodes'): void {
+  /** A container that stops must not get new connections for longer than necessary. */
+  #scheduleReviewOfContainers(stale?: 'own'): void {
+    this.#scheduleReview(stale, 0)
+  }
+
+  #scheduleReview(stale?: 'own' | 'nodes', delayMs = this.#lan.reviewDelayMs): void {
     if (stale) this.#isStale[stale] = true
-    const soonest = this.#context.now + this.#lan.reviewDelayMs
+    const soonest = this.#context.now + delayMs
     this.#timer.dueBy(Math.max(soonest, this.#lastReview.at + minReviewIntervalMs))
   }
 

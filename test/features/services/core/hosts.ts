@@ -61,7 +61,7 @@ export function makeServiceWorkload(name: string, labels: Record<string, string>
 export interface FakeServiceContainer {
   readonly address: string
   updateWorkload(more: Workload): void
-  stop(): void
+  stop(advanceMs?: number): void
 }
 
 let containerCount = 0
@@ -101,9 +101,9 @@ export function runWorkload(
       })
       cluster.advance(100)
     },
-    stop() {
+    stop(advanceMs = 100) {
       host.command({ type: 'release', attachment, address: undefined })
-      cluster.advance(100)
+      cluster.advance(advanceMs)
     },
   }
 }

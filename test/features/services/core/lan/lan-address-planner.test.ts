@@ -9,6 +9,11 @@ import { runContainer, serviceProblemsOf, startCluster } from '../hosts.ts'
 
 const lanOf = ({ address }: TestHost): string => addressOf(4, address.value | 0xfff0n).text
 const on = (host: TestHost, ports: string) => ({ lan: `${lanOf(host)}:${ports}` })
+const fiftyOn = ({ address }: TestHost): string[] =>
+  Array.from({ length: 50 }, (_, at) => addressOf(4, (address.value | 0xff00n) + BigInt(at)).text)
+const onAll = (addresses: readonly string[]) => ({
+  lan: addresses.map((each) => `${each}:80`).join(' '),
+})
 const candidacyOf = (host: TestHost) =>
   host.featureEffects('run-elections').at(-1)?.contests[0]?.candidacy
 const causesOf = (host: TestHost): string =>
@@ -106,11 +111,8 @@ test("a service that shares the address fails over without the owner, and does n
 
 test('a host that takes five of fifty addresses in a row plans them again only once', () => {
   const [cluster, a] = startCluster(1)
-  const fifty = Array.from(
-    { length: 50 },
-    (_, at) => addressOf(4, (a.address.value | 0xff00n) + BigInt(at)).text,
-  )
-  runContainer(cluster, a, 'web.shop', { lan: fifty.map((each) => `${each}:80`).join(' ') })
+  const fifty = fiftyOn(a)
+  runContainer(cluster, a, 'web.shop', onAll(fifty))
   cluster.advance(1_000)
   const before = a.desiredStates(lanAddressTable).length
   // An unconfirmed holder mutes the address in that table.
@@ -123,4 +125,17 @@ test('a host that takes five of fifty addresses in a row plans them again only o
   }
   cluster.advance(1_000)
   assert.equal(a.desiredStates(lanAddressTable).length - before, 1)
+})
+
+test('fifty addresses do not delay the removal of a container, on its own host or another', () => {
+  const [cluster, a, b] = startCluster(2)
+  runContainer(cluster, a, 'web.shop', onAll(fiftyOn(a)))
+  const rules = () => JSON.stringify(a.desiredStates(servicesTable).at(-1)?.contents)
+  for (const host of [a, b]) {
+    const { address, stop } = runContainer(cluster, host, 'db.shop')
+    cluster.advance(5_000)
+    assert.ok(rules().includes(address))
+    stop(50)
+    assert.ok(!rules().includes(address))
+  }
 })
