@@ -81,6 +81,8 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
 export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/**/e2e/{attacks-by-bytes,attacks-by-record,cluster,kernel-notification-flood,names,nat}.test.ts',
   'test/features/{cni+fast-path+names+policy+services,fast-path+policy+services}/*/*.test.ts',
+  // Its first ADD, which also writes the host's first rules, must end within the plugin's two seconds.
+  'test/features/policy/e2e/judged-once.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
