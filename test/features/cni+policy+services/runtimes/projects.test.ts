@@ -445,7 +445,7 @@ test('projects', (t) =>
       const calls = `for i in $(seq 40); do timeout 5 wget -qO- http://${await ready('api.chat', 2)}/cgi-bin/who; done`
       const answers = `docker exec $(docker ps -q --filter name=^api-) sh -c '${calls}' | cut -d ' ' -f 1 | sort -u | wc -l`
       await eventually(h2, answers, /^2$/)
-      await h1.sh('nomad job stop -detach -purge chat')
+      await h1.sh('nomad job stop -detach chat')
       await forget('api.chat')
     })
 

@@ -128,7 +128,8 @@ test('Nomad', (t) =>
           return eventually(machine, 'docker exec $(docker ps -q --filter name=^db-) hostname', /./)
         }
         t.diagnostic(`after ${await assertNameResolvesQuickly(h1, inWeb, start)} ms`)
-        await h1.sh('nomad job stop -detach -purge db')
+        // After `-purge`, a client of Nomad sometimes leaves the job running.
+        await h1.sh('nomad job stop -detach db')
         const names = `docker exec $(${agent}) starling names`
         await eventually(h1, names, /^(?!.*\bdb\b)/s).catch(async (error) => {
           // Shows whether Nomad, the lease or the gossip has kept the name.
@@ -152,7 +153,7 @@ test('Nomad', (t) =>
         container: await containerIpv4Address(h1, inWeb),
         callGuarded: () => h1.succeeds(`${inWeb} ${call}`),
       })
-      await h1.sh('nomad job stop -detach -purge vault')
+      await h1.sh('nomad job stop -detach vault')
     })
 
     await t.test('upgrades the agents', async () => {
@@ -167,7 +168,7 @@ test('Nomad', (t) =>
     })
 
     await t.test('removes them', async () => {
-      await h1.sh('nomad job stop -detach -purge web')
+      await h1.sh('nomad job stop -detach web')
       await runOnBothMachines(pair, (each) => eventually(each, status, /: 0 used/))
       await h1.sh(readCodeBlockFromGuide(page, 'Remove', 0))
       await runOnBothMachines(pair, async (each) => {
