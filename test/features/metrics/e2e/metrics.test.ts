@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { truncate } from 'node:fs/promises'
+import { copyFile, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { test } from 'node:test'
 import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
@@ -203,8 +204,19 @@ async function leak(host: LabHost): Promise<void> {
     )
     assert.equal(exitCode, 0, stdout)
   }
+  // The agent misses only the containers that it has seen alive.
+  await until('it has seen all nine', async () => (await countSeenLeases(host)) === 9)
   // All at once. Otherwise the agent would free the first ones before the others are gone.
   await ip(`netns del ${name}`)
+}
+
+/** Reads a copy of the leases, because the agent has locked them. */
+async function countSeenLeases({ directory }: LabHost): Promise<unknown> {
+  const copy = join(directory, 'copy-of-leases')
+  for (const suffix of ['', '-wal'])
+    await copyFile(join(directory, 'state', `leases${suffix}`), `${copy}${suffix}`)
+  using database = new DatabaseSync(copy)
+  return database.prepare("SELECT count(*) AS seen FROM leases WHERE seen_by <> ''").get()?.seen
 }
 
 /** Returns the whole answer. */
