@@ -7,6 +7,7 @@ import type { Random } from '../../../simulations/sim/random.ts'
 import type { DockerHost } from '../docker-host.ts'
 
 const roomyDisk = 'size=8g'
+const shrinkAttemptsMax = 20
 
 /** Gives the host a file system of its own, which `withFullDisk` can fill. Call it before the host is created. */
 export async function mountOwnDisk({ directory }: LabHost): Promise<AsyncDisposable> {
@@ -21,14 +22,14 @@ export async function withFullDisk<T>(
   use: () => Promise<T>,
 ): Promise<T> {
   const root = host.host.directory
-  // A daemon may take a block meanwhile, and a tmpfs cannot become smaller than its files.
-  for (let hasShrunk = false; !hasShrunk; ) {
+  // A daemon may take a block meanwhile, and a tmpfs cannot become smaller than its files. Only the kernel's log says so.
+  for (let attempt = 1, hasShrunk = false; !hasShrunk; attempt += 1) {
     const { blocks, bfree, bsize } = await statfs(root)
     const size = (blocks - bfree + freeBlocks) * bsize
     hasShrunk = await run(['mount', '-o', `remount,size=${size}`, root]).then(
       () => true,
       (thrown) => {
-        if (!/too small/i.test(String(thrown))) throw thrown
+        if (attempt === shrinkAttemptsMax) throw thrown
         return false
       },
     )
