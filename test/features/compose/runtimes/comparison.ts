@@ -230,7 +230,7 @@ async function observeFrom(
     names='${[...names, ...peers.map(({ id }) => id)].join(' ')}'
     for name in $names; do echo musl $name $(musl-lookup $name all) & done
     echo musl itself $(musl-lookup $(hostname) all) &
-    embedded=$(grep 0B00007F /proc/net/udp)
+    embedded=$(nc -w 3 127.0.0.11 53 -e true && echo yes)
     for name in $names; do
       echo glibc $name $(getent ahostsv4 $name)
       [ -z "$embedded" ] || echo nginx $name $(wget -qO- 127.0.0.1:82/?name=$name)
