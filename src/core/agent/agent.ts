@@ -4,12 +4,7 @@ import type { JoinProgress } from '../gossip/cluster-joiner.ts'
 import type { KernelAdapterEvent } from '../host/dataplane.ts'
 import { overlaps } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import {
-  hasUnderlayChanged,
-  haveOnlyContainerListsChanged,
-  type NodeId,
-  recordUnlessTombstone,
-} from '../records/record.ts'
+import { hasUnderlayChanged, type NodeId, recordUnlessTombstone } from '../records/record.ts'
 import { listsRangesToAvoid, type RecordChange } from '../records/record-map.ts'
 import {
   type AgentComponentName,
@@ -203,7 +198,7 @@ export class Agent {
     cluster.handleRecordChange(change)
     cache.handleRecordChange(change)
     if (before === after) return
-    antiEntropy.handleRecordChange(haveOnlyContainerListsChanged(change) ? 'lists' : 'more')
+    antiEntropy.handleRecordChange(change)
     this.#components.lists.handleRecordChange(change)
     rotation.handleRecordChange(change)
     liveness.handleRecordChange(change)

@@ -16,7 +16,7 @@ import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
 import type { ConnectedPeers } from '../records/connected-peers.ts'
 import type { NodeId } from '../records/record.ts'
-import type { RecordMap } from '../records/record-map.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { HostOverloadTracker } from '../step/host-overload-tracker.ts'
 import { unreachable } from '../step/invariant.ts'
@@ -40,6 +40,7 @@ import type { GossipEntryReceiver } from './gossip-entry-receiver.ts'
 import type { JoinSponsor } from './join-sponsor.ts'
 import { PeerClockOffsets } from './peer-clock-offsets.ts'
 import type { PeerOverlay } from './peer-overlay.ts'
+import { isRoutineChange } from './routine-change.ts'
 
 /**
  * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip
@@ -48,12 +49,12 @@ import type { PeerOverlay } from './peer-overlay.ts'
 const mismatchGraceMs = 1_000
 const earlyRoundDelayMs = 200
 /**
- * How long to tolerate a peer's digest differing from ours only because containers start and stop. Both times count
- * from when the digests last matched:
+ * How long to tolerate a peer's digest differing from ours only by routine changes. Both times count from when the
+ * digests last matched:
  * - `deferCompareMs`: how long we put off comparing records with the peer.
  * - `countsAsInSyncMs`: how long the peer still counts as in sync.
  */
-const listChurnTolerance = { deferCompareMs: 20_000, countsAsInSyncMs: 60_000 }
+const routineChangeTolerance = { deferCompareMs: 20_000, countsAsInSyncMs: 60_000 }
 
 export interface AntiEntropyDeps {
   readonly records: RecordMap
@@ -77,16 +78,10 @@ export class AntiEntropy {
   #lastSentDigest = ''
   /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
   #compareBackoffMs = mismatchGraceMs
-  /**
-   * When each peer's digest last matched ours. Cleared when a node record changes, unless the change concerns only
-   * containers.
-   */
+  /** When each peer's digest last matched ours. Cleared when a record changes, unless the change is routine. */
   readonly #digestMatchedAt = new Map<NodeId, Millis>()
-  #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
-  /**
-   * True if any node's record has changed since we last sent our digest. Changes to container lists alone do not
-   * count.
-   */
+  #routineChangeAt: Millis = Number.NEGATIVE_INFINITY
+  /** True if any node's record has changed since we last sent our digest. Routine changes do not count. */
   #haveRecordsChanged = false
   readonly #overload = new HostOverloadTracker()
   readonly #reportedClockSkews = new Set<string>()
@@ -158,12 +153,13 @@ export class AntiEntropy {
     // to differ from ours. If this hides a real difference, periodic anti-entropy still repairs it.
     if (rotation.usesDifferentKey(peer)) return true
     return (
-      root === records.root || this.#mayDifferOnlyByLists(peer, listChurnTolerance.countsAsInSyncMs)
+      root === records.root ||
+      this.#mayDifferOnlyRoutinely(peer, routineChangeTolerance.countsAsInSyncMs)
     )
   }
 
-  handleRecordChange(what: 'lists' | 'more'): void {
-    if (what === 'lists') this.#listsChangedAt = this.#context.now
+  handleRecordChange(change: RecordChange): void {
+    if (isRoutineChange(change, this.#deps.records)) this.#routineChangeAt = this.#context.now
     else this.#haveRecordsChanged = true
     this.#context.wake('digest')
   }
@@ -184,7 +180,7 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + mismatchGraceMs * (0.75 + rng() / 2)
-    // Postpone the comparison with peers after a real change, but not after a container update. Container updates may
+    // Postpone the comparison with peers after a real change, but not after a routine one. Container updates may
     // never stop, so the comparison would never run.
     if (hasNews) this.#mismatchTimer.dueAt(at)
     else this.#mismatchTimer.dueBy(at)
@@ -214,9 +210,9 @@ export class AntiEntropy {
     const differingPeers = peers
       .idsWithDifferentDigest(records.root)
       .filter((peer) => !rotation.usesDifferentKey(peer) || this.hasSameRecords(peer) === undefined)
-    const areListsChanging = now - this.#listsChangedAt < mismatchGraceMs / 2
+    const isChurning = now - this.#routineChangeAt < mismatchGraceMs / 2
     for (const peer of differingPeers) {
-      if (areListsChanging && this.#mayDifferOnlyByLists(peer, listChurnTolerance.deferCompareMs))
+      if (isChurning && this.#mayDifferOnlyRoutinely(peer, routineChangeTolerance.deferCompareMs))
         continue
       if (self < peer || peers.waitOneRound(peer))
         this.#context.send(peer, buildDigestMessage(records))
@@ -300,9 +296,9 @@ export class AntiEntropy {
       this.#digestMatchedAt.set(peer, this.#context.now)
   }
 
-  #mayDifferOnlyByLists(peer: NodeId, withinMs: Millis): boolean {
+  #mayDifferOnlyRoutinely(peer: NodeId, withinMs: Millis): boolean {
     const at = this.#digestMatchedAt.get(peer)
-    return at !== undefined && at <= this.#listsChangedAt && this.#context.now - at < withinMs
+    return at !== undefined && at <= this.#routineChangeAt && this.#context.now - at < withinMs
   }
 
   #sendReplies(peer: NodeId, answers: readonly SyncMessage[]): void {

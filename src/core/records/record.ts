@@ -313,7 +313,11 @@ export function haveOnlyContainerListsChanged({
   const was = recordUnlessTombstone(before)
   const is = recordUnlessTombstone(after)
   if (!was || !is) return false
-  if (isDeepEqual(was.lists, is.lists)) return false
+  return !isDeepEqual(was.lists, is.lists) && isSameApartFromLists(was, is)
+}
+
+/** Compares two records of one node, and ignores their lists and sequence numbers. */
+export function isSameApartFromLists(was: NodeRecord, is: NodeRecord): boolean {
   const rest = (record: NodeRecord) => ({
     ...record,
     lists: [],

@@ -43,3 +43,24 @@ test('a kernel that never answers is named, although nothing has failed', () => 
   cluster.advance(50_000)
   assert.deepEqual(host.agent.view().problems, [{ code: 'not-converged', lacks: 'kernel' }])
 })
+
+test('nodes stay converged while they withdraw their reports about a node that is back', () => {
+  const cluster = new TestCluster()
+  const hosts = [a, b, c].map((node) => cluster.startHost(node, { hasSeeds: node !== a }))
+  const [first, second] = hosts as [TestHost, TestHost]
+  const reportCount = () => first.agent.view().nodes.flatMap(({ record }) => record.observed).length
+  const areAllConverged = () => hosts.every(({ agent }) => agent.view().convergence.converged)
+  cluster.connectAll()
+  cluster.advance(20_000)
+  second.kill()
+  cluster.advance(10_000)
+  second.restart()
+  cluster.connectAll()
+  cluster.advance(3_000)
+  assert.equal(reportCount(), 2)
+  for (let ms = 0; ms < 20_000; ms += 50) {
+    assert.ok(areAllConverged(), `after ${ms} ms`)
+    cluster.advance(50)
+  }
+  assert.equal(reportCount(), 0)
+})
