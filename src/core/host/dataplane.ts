@@ -82,7 +82,7 @@ export class Dataplane {
       this.router.isSettled &&
       this.router.states.areAllRoutesInUse &&
       this.resources.isBridgeSettled &&
-      !this.resources.forwardRules.lagsBehindRoutes
+      !this.resources.areRulesBehindRoutes
     )
   }
 

@@ -14,10 +14,10 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/agent-context.ts'
-import { isDeepEqual } from '../step/equal.ts'
 import { createThrottledCache, type FirewallDeps, firewallResource } from './firewall-resource.ts'
 import type { IpForwardingResource } from './ip-forwarding-resource.ts'
 import type { KernelResource } from './reconciler.ts'
+import type { RuleLag } from './rule-lag.ts'
 import { relayInterfaceNameOf } from './tunnel-guard.ts'
 
 /** Computing the rules takes longer in a larger cluster. */
@@ -30,26 +30,15 @@ interface ForwardRulesDeps extends FirewallDeps {
   mayHaveContainers(): boolean
 }
 
-export interface ForwardRulesResource extends KernelResource<DesiredForwardRules | undefined> {
-  /** True while the kernel's rules may treat a routed prefix as a stranger. A failed write is a problem of its own. */
-  readonly lagsBehindRoutes: boolean
-}
-
 export function createForwardRulesResource(
   context: AgentContext,
   deps: ForwardRulesDeps,
-): ForwardRulesResource {
+  lag: RuleLag,
+): KernelResource<DesiredForwardRules | undefined> {
   const { router, recheck, own, forwarding, subnets, activeSubnets, extraPrefixes } = deps
   const { firewall } = context.config
   const throttledCache = createThrottledCache<DesiredForwardRules>(context, recheck)
-  let computed: { readonly revision: number; readonly cluster: readonly Prefix[] } | undefined
-  let written: readonly Prefix[] | 'failed' | undefined
-  const describeCurrentCluster = () => {
-    const addresses = describeCluster(context, deps)
-    computed = { revision: router.reachableRevision, cluster: addresses.cluster }
-    return addresses
-  }
-  const resource = firewallResource(context, 'opening', () => {
+  const rules = firewallResource(context, 'opening', () => {
     const isPurged = router.mode === 'purged'
     // A purge must not open the remaining containers to strangers.
     const allowFrom = isPurged && !deps.mayHaveContainers() ? undefined : firewall?.allowFrom
@@ -61,7 +50,6 @@ export function createForwardRulesResource(
       : undefined
     const settings = { opens, allowFrom, announced, policy }
     const needsCluster = needsForwardRules(settings)
-    if (!needsCluster) computed = undefined
     if (!needsCluster && !policy) return undefined
     const localState = [
       settings,
@@ -81,22 +69,21 @@ export function createForwardRulesResource(
       ...describeHost(context, deps),
       // Only the policy is left, so the steps of a purge need not rewrite anything.
       ...(isPurged && !needsCluster && { subnets: [], activeSubnets: [], uplinks: [], links: [] }),
-      ...(needsCluster ? describeCurrentCluster() : { remoteSubnets: [], cluster: [] }),
+      ...(needsCluster
+        ? describeCluster(context, deps, lag.readPrefixes())
+        : { remoteSubnets: [], cluster: [] }),
     }))
   })
+  const resource = lag.watch(rules, (state) =>
+    needsForwardRules(state) ? state.cluster : undefined,
+  )
   let withholdsAddresses = firewall?.allowFrom !== undefined
   return {
     ...resource,
     get withholdsAddresses() {
       return withholdsAddresses
     },
-    get lagsBehindRoutes() {
-      if (!computed || written === 'failed') return false
-      const isCurrent = computed.revision === router.reachableRevision
-      return !isCurrent || !isDeepEqual(computed.cluster, written)
-    },
     handleOutcome(desired, outcome) {
-      written = outcome.error === undefined ? desired?.cluster : 'failed'
       // Only a missing table leaves the containers open. Other failures concern the rules that accept.
       if (!outcome.isAbsent) withholdsAddresses = false
       for (const family of outcome.dropPoliciesSet ?? [])
@@ -153,6 +140,7 @@ function describeHost(
 function describeCluster(
   { config, isInSync }: AgentContext,
   { router, records }: ForwardRulesDeps,
+  reachable: readonly Prefix[],
 ): ClusterAddresses {
   const { ownUnderlay } = router.paths
   // The private address of a host at another site may be a stranger's here.
@@ -160,7 +148,7 @@ function describeCluster(
     .records()
     .filter(({ origin }) => origin !== config.self)
     .filter((record) => !record.nat || (ownUnderlay && !areSeparatedByNat(ownUnderlay, record)))
-  const routed = [...router.reachablePrefixes, ...(isInSync ? [] : router.installedPrefixes)]
+  const routed = [...reachable, ...(isInSync ? [] : router.installedPrefixes)]
   return clusterAddressesOf(config.pools, routed, others)
 }
 

@@ -16,13 +16,14 @@ import type { AgentEvent } from '../vocabulary/event.ts'
 import { BridgeResource } from './bridge-resource.ts'
 import { nftTableResource } from './firewall-resource.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
-import { createForwardRulesResource, type ForwardRulesResource } from './forward-rules.ts'
+import { createForwardRulesResource } from './forward-rules.ts'
 import { IpForwardingResource } from './ip-forwarding-resource.ts'
 import { createKillSwitchResource } from './kill-switch.ts'
 import { createMasqueradeResource } from './masquerade.ts'
 import { PathActivityMonitor } from './path-activity-monitor.ts'
 import { checkPathCanBeProbed } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
+import { RuleLag } from './rule-lag.ts'
 import { createTunnelResource } from './tunnel-device.ts'
 import { createTunnelGuardResource } from './tunnel-guard.ts'
 import { createWireguardResource } from './wireguard-device.ts'
@@ -42,11 +43,11 @@ export class HostResources {
   readonly survey: FirewallSurvey
   readonly activity: PathActivityMonitor
   readonly bridge: BridgeResource
-  readonly forwardRules: ForwardRulesResource
   readonly reconciler: Reconciler
   readonly #context: AgentContext
   readonly #deps: HostResourcesDeps
   readonly #forwarding: IpForwardingResource
+  readonly #lags: RuleLag[] = []
   #activeSubnets: readonly Prefix[] = []
   /** Subnets that this node no longer holds, but in which its containers still have addresses. */
   #lostSubnetsInUse: readonly Prefix[] = []
@@ -84,10 +85,11 @@ export class HostResources {
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
-    this.forwardRules = createForwardRulesResource(context, {
-      ...shared,
-      forwarding: this.#forwarding,
-    })
+    const lag = () => {
+      const one = new RuleLag(router)
+      this.#lags.push(one)
+      return one
+    }
     // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
     // behind. An enabled feature overrides this default by calling `maintainTable`.
     const featureTables = (context.config.featureTables ?? [])
@@ -96,11 +98,15 @@ export class HostResources {
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
       forwarding: this.#forwarding,
-      masquerade: createMasqueradeResource(context, shared),
-      opening: this.forwardRules,
-      guard: createTunnelGuardResource(context, shared),
+      masquerade: createMasqueradeResource(context, shared, lag()),
+      opening: createForwardRulesResource(
+        context,
+        { ...shared, forwarding: this.#forwarding },
+        lag(),
+      ),
+      guard: createTunnelGuardResource(context, shared, lag()),
       tunnel: createTunnelResource(context, shared),
-      killSwitch: createKillSwitchResource(context, shared),
+      killSwitch: createKillSwitchResource(context, shared, lag()),
       wireguard: createWireguardResource(context, shared),
       activity: this.activity.resource,
       ...Object.fromEntries(featureTables),
@@ -129,6 +135,10 @@ export class HostResources {
   /** True if the bridge is in its desired state. After the node has left the cluster, that means removed. */
   get isBridgeSettled(): boolean {
     return this.reconciler.isInDesiredState('bridge')
+  }
+
+  get areRulesBehindRoutes(): boolean {
+    return this.#lags.some(({ isBehind }) => isBehind)
   }
 
   get hasWireguardDevice(): boolean {

@@ -14,6 +14,7 @@ import { isRoutePermitted } from '../routing/route-selection.ts'
 import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
+import type { RuleLag } from './rule-lag.ts'
 
 interface KillSwitchDeps extends FirewallDeps {
   readonly records: RecordMap
@@ -30,6 +31,7 @@ const updateThrottleMs = 250
 export function createKillSwitchResource(
   context: AgentContext,
   deps: KillSwitchDeps,
+  lag: RuleLag,
 ): KernelResource {
   const {
     router,
@@ -123,7 +125,7 @@ export function createKillSwitchResource(
         probePort,
         own: outermostPrefixes([...sources, ...announced]),
         spared: outermostPrefixes([...locals, ...announced].filter(isInside)),
-        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
+        inside: outermostPrefixes([...sources, ...announced, ...lag.readPrefixes()]),
       }
     }
     const revision = router.selectionCount
@@ -144,5 +146,8 @@ export function createKillSwitchResource(
       compute,
     )
   })
-  return { ...resource, withholdsAddresses: deps.own.wireguard.isRequired }
+  return {
+    ...lag.watch(resource, ({ inside }) => inside),
+    withholdsAddresses: deps.own.wireguard.isRequired,
+  }
 }

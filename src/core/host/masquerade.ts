@@ -5,6 +5,7 @@ import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/m
 import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
+import type { RuleLag } from './rule-lag.ts'
 
 /**
  * Creates the rules that masquerade traffic leaving the cluster. Traffic to an unclaimed pool address is masqueraded
@@ -13,10 +14,11 @@ import type { KernelResource } from './reconciler.ts'
 export function createMasqueradeResource(
   context: AgentContext,
   { router, recheck, subnets, extraPrefixes }: FirewallDeps,
+  lag: RuleLag,
 ): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
   const throttledCache = createThrottledCache<DesiredMasqueradeState>(context, recheck)
-  return nftTableResource(context, masqueradeTable, () => {
+  const resource = nftTableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context
     const sources = subnets()
@@ -32,7 +34,7 @@ export function createMasqueradeResource(
       sources,
       inside: outermostPrefixes([
         ...own,
-        ...router.reachablePrefixes,
+        ...lag.readPrefixes(),
         ...(isInSync ? [] : router.installedPrefixes),
       ]),
       bridge,
@@ -43,4 +45,5 @@ export function createMasqueradeResource(
       compute,
     )
   })
+  return lag.watch(resource, ({ inside }) => inside)
 }

@@ -6,6 +6,7 @@ import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/tunne
 import type { AgentContext } from '../step/agent-context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
+import type { RuleLag } from './rule-lag.ts'
 
 /**
  * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
@@ -16,11 +17,12 @@ export const relayInterfaceNameOf = ({ config }: AgentContext): string | undefin
 export function createTunnelGuardResource(
   context: AgentContext,
   { router, recheck, subnets, activeSubnets, extraPrefixes, survey }: FirewallDeps,
+  lag: RuleLag,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
   const throttledCache = createThrottledCache<TunnelGuardConfig>(context, recheck)
-  return nftTableResource(context, tunnelGuardTable, () => {
+  const resource = nftTableResource(context, tunnelGuardTable, () => {
     if (!tunnel || !paths.needsTunnelDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
@@ -43,7 +45,7 @@ export function createTunnelGuardResource(
         nextHops,
         hosts: paths.tunnelPeerAddresses,
         sources: outermostPrefixes(sources),
-        inside: outermostPrefixes([...sources, ...announced, ...router.reachablePrefixes]),
+        inside: outermostPrefixes([...sources, ...announced, ...lag.readPrefixes()]),
         isTracked: allowedTunnelSenders.some(({ address }) => !untracked.includes(address.family)),
       }
     }
@@ -53,4 +55,5 @@ export function createTunnelGuardResource(
       compute,
     )
   })
+  return lag.watch(resource, ({ inside }) => inside)
 }

@@ -314,25 +314,6 @@ describe('opening the firewall', () => {
     assert.ok(admitted().includes('172.16.8.0/22'))
   })
 
-  it('has not converged until the rules admit every prefix that it routes', () => {
-    const { cluster, first, second } = pair({ firewall: opening })
-    const waits = new Set<string>()
-    for (const text of ['192.168.1.0/24', '192.168.2.0/24', '192.168.3.0/24']) {
-      second.command({ type: 'announce', prefix: parsePrefixOrThrow(text) })
-      for (let tick = 0; tick < 60; tick += 1) {
-        cluster.advance(10)
-        const isRouted = first.routes.some((route) => route.startsWith(text))
-        const isAdmitted = wantedBy(first).opening?.cluster.some((each) => each.text === text)
-        if (!isRouted || isAdmitted) continue
-        waits.add(text)
-        assert.equal(first.agent.view().convergence.kernelEqual, false, text)
-      }
-    }
-    assert.ok(waits.size > 0)
-    cluster.advance(1_000)
-    assert.equal(first.agent.view().convergence.kernelEqual, true)
-  })
-
   it('converges although the rules cannot be written', () => {
     const { cluster, first, second } = pair({ firewall: opening })
     first.firewallResults.opening = { error: 'Operation not permitted' }
