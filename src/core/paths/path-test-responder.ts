@@ -166,6 +166,9 @@ export class PathTestResponder {
     const isCurrent = message.candidate === path.current?.id
     switch (step) {
       case 'works':
+        // The peer declined our first test, and can take part now. The path is still new, and its MTU unknown.
+        if (path.state === 'untested' && path.current && this.#deps.paths.isTestable(path))
+          this.#tester.pathsAwaitingResult.add(path)
         if (path.state !== 'works') return this.#schedule.queueTest(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
         // The peer uses a different path than we do, so each side's firewall will soon drop the other side's traffic.

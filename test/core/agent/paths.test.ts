@@ -76,6 +76,20 @@ it('a silent path stays a problem on both hosts while one agent is behind', () =
   assert.match(pathText(b), /path-silent/)
 })
 
+it('two hosts have not both converged before both know the MTU, although one was starved at first', () => {
+  const cluster = new TestCluster()
+  const a = cluster.startHost(testNode(1))
+  cluster.advance(3_000)
+  const b = cluster.startHost(testNode(2), { hasSeeds: true })
+  b.kernel.conditions = { mtu: 1_400 }
+  cluster.connect(a, b)
+  b.push({ type: 'starved' })
+  const haveConverged = () => [a, b].every(({ agent }) => agent.view().convergence.converged)
+  for (let at = 0; at < 15_000 && !haveConverged(); at += 50) cluster.advance(50)
+  assert.ok(haveConverged())
+  assert.deepEqual([a, b].map(pathText), ['direct 1400 works', 'direct 1400 works'])
+})
+
 it('an agent reports its path again if the other one has found another candidate working', () => {
   const { cluster, a, b } = pair()
   const reportsAfter = (candidate: string): number => {
