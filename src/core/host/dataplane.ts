@@ -237,9 +237,10 @@ export class Dataplane {
     if (!this.#hasReadKernel) return this.router.requestDumpIfDue()
     this.router.flush()
     const { reachableRevision } = this.router
-    const { firewall, encryption } = this.#context.config
+    const { firewall, tunnel, encryption } = this.#context.config
     const followsNodes = encryption || this.#deps.own.extraPrefixes.length > 0
-    if (!followsNodes && (!firewall || reachableRevision === this.#reachableRevision)) return
+    const followsPrefixes = firewall || (tunnel && this.router.paths.needsTunnelDevice)
+    if (!followsNodes && (!followsPrefixes || reachableRevision === this.#reachableRevision)) return
     this.#reachableRevision = reachableRevision
     this.#context.wake('host')
   }

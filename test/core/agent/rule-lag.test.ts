@@ -31,6 +31,15 @@ const wireguard = {
   isRelay: false,
 }
 
+const tunnelGuard: Part = {
+  options: { tunnel: { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false } },
+  peer: {
+    nextHops: [parseAddressOrThrow('10.9.0.1')],
+    tunnel: { port: 4790, isUsedOnLan: false, hasGateway: true },
+  },
+  prefixesOf: (host) => host.desiredStates(tunnelGuardTable).at(-1)?.inside,
+}
+
 const parts: Readonly<Record<string, Part>> = {
   'the forward rules': {
     options: { firewall: { ...firewall, opensForwarding: true } },
@@ -40,14 +49,7 @@ const parts: Readonly<Record<string, Part>> = {
     options: { firewall: { ...firewall, masquerades: true } },
     prefixesOf: (host) => host.desiredStates(masqueradeTable).at(-1)?.inside,
   },
-  "the tunnel's guard": {
-    options: { tunnel: { device: 'starling-x', id: 83, port: 4790, isUsedOnLan: false } },
-    peer: {
-      nextHops: [parseAddressOrThrow('10.9.0.1')],
-      tunnel: { port: 4790, isUsedOnLan: false, hasGateway: true },
-    },
-    prefixesOf: (host) => host.desiredStates(tunnelGuardTable).at(-1)?.inside,
-  },
+  "the tunnel's guard": tunnelGuard,
   'the kill switch': {
     options: {
       wireguardDevice: 'starling-w',
@@ -92,3 +94,25 @@ for (const [name, { options, peer, prefixesOf }] of Object.entries(parts))
     assert.ok(prefixesOf(host)?.some(({ text }) => text === '192.168.6.0/24'))
     assert.ok(isKernelEqual())
   })
+
+test("the tunnel's guard follows a prefix that has no route, on a host without other rules", () => {
+  const cluster = new TestCluster()
+  const host = cluster.startHost(testNode(1), tunnelGuard.options)
+  const peer = testNode(2)
+  const announcer = testNode(3)
+  const claims = [makeClaim('172.16.20.0/22')]
+  host.receive(peer.signer(makeRecord(peer, { ...tunnelGuard.peer, claims })))
+  cluster.advance(7_000)
+  // Without a next hop there is no route to write, so no answer of the kernel wakes the firewall.
+  for (const [at, extras] of [[parsePrefixOrThrow('192.168.9.0/24')], []].entries()) {
+    const version = { incarnation: 1, seqno: at + 1 }
+    host.receive(announcer.signer(makeRecord(announcer, { version, nextHops: [], extras })))
+    cluster.advance(50)
+    assert.equal(
+      tunnelGuard.prefixesOf(host)?.some(({ text }) => text === '192.168.9.0/24'),
+      extras.length > 0,
+    )
+    assert.ok(host.agent.view().convergence.kernelEqual)
+    cluster.advance(1_000)
+  }
+})
