@@ -47,7 +47,7 @@ export const systemTestGlobsByGroup: ReadonlyMap<string, readonly string[]> = ne
       'test/adapters/firewall/{firewall,managed-nft-tables,missing-modules,nft-listing}.test.ts',
       'test/adapters/host/{container-inspector,missing-privileges}.test.ts',
       'test/adapters/libp2p/hung-peer-monitor.test.ts',
-      'test/adapters/netlink/{bridge-port-reader,conformance,host,kernel-monitor,neighbours,routes,traffic-activity-reader}.test.ts',
+      'test/adapters/netlink/{bridge-port-reader,conformance,conntrack,host,kernel-monitor,neighbours,routes,traffic-activity-reader}.test.ts',
       'test/adapters/store/disk-faults.test.ts',
       'test/cli/doctor/bundle.test.ts',
       'test/setup/**',

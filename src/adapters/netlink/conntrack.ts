@@ -13,6 +13,7 @@ const attribute = {
   original: 1,
   reply: 2,
   status: 3,
+  id: 12,
   zone: 18,
   filter: 25,
   statusMask: 26,
@@ -48,7 +49,10 @@ export interface ConntrackDumpFilter {
   readonly isOffloaded?: boolean
 }
 
-/** The attributes that identify an entry. */
+/**
+ * The attributes that identify an entry: its reply tuple, id and zone. By the time of a deletion, a client may have
+ * reused its port for a connection to another backend. That one has the same original tuple, and often the same id.
+ */
 type EntryKey = (readonly [type: number, value: Uint8Array])[]
 
 /** Returns what `select` makes of each entry, except where that is undefined. */
@@ -141,11 +145,12 @@ function decodeEntry(
       entry.hasSeenReply = (view.getUint32(at) & status.seenReply) !== 0
       entry.isOffloaded = (view.getUint32(at) & status.offloaded) !== 0
     }
-    if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
-    if (type === attribute.reply) readTuple(reply, { from: at, end: until })
-    if (type !== attribute.original) return
+    if (type === attribute.zone || type === attribute.id)
+      entry.key.push([type, Buffer.from(data.subarray(at, until))])
+    if (type === attribute.original) readTuple(original, { from: at, end: until })
+    if (type !== attribute.reply) return
     entry.key.push([type | nestedFlag, Buffer.from(data.subarray(at, until))])
-    readTuple(original, { from: at, end: until })
+    readTuple(reply, { from: at, end: until })
   })
   return entry
 }
