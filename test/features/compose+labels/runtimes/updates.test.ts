@@ -48,8 +48,8 @@ test('a stack is updated without an error', (t) =>
     const h1 = await site.boot('ufw', 5, [await saveProxyPrograms(lab)])
     const h2 = await site.boot('ufw', 2)
     await h1.sh(importProxyImages)
-    await formCluster([h1, h2])
-    for (const host of [h1, h2]) await host.sh('starling set shareLabels=traefik')
+    // Only the invitation tells h2 to share labels.
+    await formCluster([h1, h2], '--share-labels traefik')
     await allowLogins(h1, [h2])
     const shop = new ProjectFolder('shop', [h1, h2])
     const write = (web: object) =>

@@ -1,17 +1,11 @@
-/** Runs Traefik on the shared labels of hosts that have only the image. */
+/** Runs Traefik on the shared labels of a host that has only the image. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { projectRoot } from '../../../project-root.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
-import {
-  bootWithImages,
-  deriveImage,
-  lineForOtherHosts,
-  up,
-  upBehindFirewall,
-} from '../../../runtimes/image-host.ts'
+import { bootWithImages, deriveImage, up, upBehindFirewall } from '../../../runtimes/image-host.ts'
 import { saveImages, webImage } from '../../../runtimes/images.ts'
 import { startRequests } from '../../../runtimes/requests.ts'
 import { importProxyImages, saveProxyPrograms } from '../../labels/proxy-images.ts'
@@ -30,20 +24,22 @@ networks: { starling: { external: true } }
 secrets: { token: { file: compose.yaml } }
 `
 
-test('hosts with only the image share labels through an upgrade, a power cut and a join', () =>
+test('a host with only the image shares labels through an upgrade and a power cut', () =>
   withLab('labels-image', async (lab) => {
-    const images = await saveImages(lab, { starling: projectRoot })
-    const archives = [images, await saveProxyPrograms(lab)]
+    const archives = [
+      await saveImages(lab, { starling: projectRoot }),
+      await saveProxyPrograms(lab),
+    ]
     const client = await lab.addHost()
     const host = await bootWithImages(await lab.addHost(), archives, 'ufw')
     await using _host = { [Symbol.asyncDispose]: () => host.remove() }
-    const founded = await upBehindFirewall(host, `${up} --share-labels traefik --dns-resolver none`)
+    await upBehindFirewall(host, `${up} --share-labels traefik --dns-resolver none`)
     await host.write('/root/edge/compose.yaml', file)
     await host.sh(`${importProxyImages}; docker compose --project-directory edge up -d`)
     const requestsFor = (name: string) =>
       startRequests(client, `http://${host.host.address}/cgi-bin/who`, name)
-    const serve = async (name: string, on = host): Promise<void> => {
-      await on.sh(
+    const serve = async (name: string): Promise<void> => {
+      await host.sh(
         `docker run -d --name ${name} --network starling --restart always --expose 80 -l traefik.enable=true ${webImage}`,
       )
       await using requests = await requestsFor(name)
@@ -64,10 +60,4 @@ test('hosts with only the image share labels through an upgrade, a power cut and
     await host.boot()
     await using afterBoot = await requestsFor('second')
     await afterBoot.waitForResult('200 ')
-
-    // Only the invitation tells this host to share labels.
-    const joined = await bootWithImages(await lab.addHost(), [images], 'ufw')
-    await using _joined = { [Symbol.asyncDispose]: () => joined.remove() }
-    await upBehindFirewall(joined, lineForOtherHosts(founded))
-    await serve('third', joined)
   }))
