@@ -15,11 +15,11 @@ services:
       traefik.http.services.web.loadbalancer.server.port: "80"
     # Traefik sends it no request before this has passed.
     healthcheck: { test: [CMD, bash, -c, "< /dev/tcp/127.0.0.1/80"], interval: 1s }
-    # It serves for three seconds after its stop signal, while Traefik learns of that.
+    # It serves for six seconds after its stop signal, while Traefik learns of that.
     stop_signal: SIGTERM
     command:
       - sh
       - -c
-      - trap 'sleep 3; kill -QUIT $$server; wait; exit' TERM; nginx -e stderr -c /etc/sites/web.conf & server=$$!; wait
+      - trap 'sleep 6; kill -QUIT $$server; wait; exit' TERM; nginx -e stderr -c /etc/sites/web.conf & server=$$!; wait
     volumes: [".:/etc/sites:ro"]
     restart: unless-stopped

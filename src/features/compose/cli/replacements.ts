@@ -43,9 +43,12 @@ interface Replacement {
 
 export const successorName = /^\/?([0-9a-f]{12})_(.*)/
 
-/** Traefik applies a change after up to two seconds, and an answer of the resolver is valid for one. */
+/**
+ * An answer of the resolver is valid for one second. Traefik holds a change back for up to two, and then generates an
+ * RSA key for its default certificate, which takes seconds on a small or busy host.
+ */
 export const drainMsOf = ({ labels }: Service): number =>
-  labelReadersFor(labels).includes('traefik') ? 3_000 : 1_500
+  labelReadersFor(labels).includes('traefik') ? 6_000 : 1_500
 /** If the command is killed, the old container gets connections again this much later. */
 export const drainMarginMs = 30_000
 /** Stopping a container takes as long as its file allows. */
