@@ -52,6 +52,7 @@ const shortSecondsMax = 10
 export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/deploy/debian.test.ts', 1],
   ['test/features/image/runtimes/host.test.ts', 1],
+  ['test/features/image/runtimes/host-with-old-docker.test.ts', 1],
   ['test/runtimes/host-changes/package.test.ts', 1],
   ['test/features/compose+labels/runtimes/traefik.test.ts', 2],
   ['test/features/fast-path+policy+services/e2e/security.test.ts', 8],
@@ -88,6 +89,7 @@ export const sliceByLongFile: ReadonlyMap<string, number> = new Map([
   ['test/features/compose/runtimes/sequences.test.ts', 12],
   ['test/features/cni+policy+services/runtimes/projects.test.ts', 9],
   ['test/runtimes/host-changes/removal.test.ts', 13],
+  ['test/runtimes/host-changes/removal-without-docker.test.ts', 13],
   ['test/e2e/drawn-firewalls/sequences.test.ts', 13],
   ['test/features/podman/runtimes/podman.test.ts', 11],
   ['test/features/policy/e2e/judged-once.test.ts', 10],
