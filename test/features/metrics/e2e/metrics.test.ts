@@ -84,11 +84,14 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
       })
 
       await t.test('each alert fires for its cause', async () => {
+        // A host's first lease must start the store's thread within its two seconds, so no other step runs beside it.
+        await exhaust(h2)
+        await leak(h1)
         await start(h5)
         const second = await subnetOf(h2)
         const third = await subnetOf(h3)
         await ip(`-n ${h4.namespace} route replace ${second} via ${h3.address} proto static`)
-        await Promise.all([fight(h1, third), exhaust(h2), leak(h1)])
+        await fight(h1, third)
         await firing('StarlingPoolExhausted', { instance: targetOf(h5) })
         await firing('StarlingNotReady', { instance: targetOf(h5) })
         await firing('StarlingNotConverged', { instance: targetOf(h4), part: 'kernel' })
