@@ -4,7 +4,8 @@
  *     stalls-client.ts lookup SERVER NAME...
  *     stalls-client.ts add PLUGIN CONFIGURATION NETNS
  *
- * Prints the start and the duration of each. Ends with its input, or when a request fails.
+ * Prints the start and the duration of each, and `unanswered` when the plugin gives up on the agent.
+ * Ends with its input, or when a request fails in another way.
  */
 
 import { execFile } from 'node:child_process'
@@ -17,6 +18,8 @@ import { monotonicNow } from '../simulations/lab/observer.ts'
 const [kind, target = '', ...words] = process.argv.slice(2)
 /** As glibc's. Node's resolver would repeat each query after 250 ms, and so multiply the rate during a stall. */
 const lookupTimeoutMs = 5_000
+/** CNI's error code when the agent has not answered in time. */
+const tryAgainLater = 11
 const responses = new EventEmitter().setMaxListeners(0)
 const socket = createSocket('udp4', (bytes) => {
   const { id, questions, answers = [] } = dnsPacket.decode(bytes)
@@ -44,7 +47,10 @@ async function add(): Promise<void> {
   const call = (CNI_COMMAND: string) => {
     const running = promisify(execFile)(target, { env: { ...env, CNI_COMMAND } })
     running.child.stdin?.end(configuration)
-    return running
+    return running.catch((error: { stdout?: string }) => {
+      if (JSON.parse(error.stdout || '{}').code !== tryAgainLater) throw error
+      console.log('unanswered')
+    })
   }
   await timed(() => call('ADD'))
   await call('DEL')

@@ -78,7 +78,7 @@ async function measure(
     await pause(quick ? 0 : 2_000)
   }
   await wellOff(host)
-  return [...phases].flatMap(([what, spans]) => [
+  const times = [...phases].flatMap(([what, spans]) => [
     figure(
       what,
       'ms',
@@ -95,6 +95,8 @@ async function measure(
       )
     }),
   ])
+  const none = { goal: { medianMax: 0 } }
+  return [...times, figure('ADDs and DELs without an answer', 'count', [requests.unanswered], none)]
 }
 
 const overlap = (a: Span, b: Span): boolean => a.from <= b.from + b.ms && b.from <= a.from + a.ms
@@ -114,12 +116,15 @@ async function startClients(host: LabHost, nodes: CrowdNodes) {
     const { sent, answered } = await dnsperf(container, gateway, { file, seconds: 1, open: 20 })
     return sent >= names.length && answered === sent
   })
-  const taken = { lookup: [] as Span[], ADD: [] as Span[] }
+  const taken = { lookup: [] as Span[], ADD: [] as Span[], unanswered: 0 }
   const start = (namespace: string, into: Span[], words: readonly string[]) =>
     LineBasedProcess.startInNamespace(
       namespace,
       [process.execPath, client, ...words],
-      ([from, ms]) => into.push({ from: Number(from), ms: Number(ms) }),
+      ([from, ms]) => {
+        if (from === 'unanswered') taken.unanswered += 1
+        else into.push({ from: Number(from), ms: Number(ms) })
+      },
     )
   const clients = [
     await start(container.namespace, taken.lookup, ['lookup', gateway, ...names]),
@@ -129,11 +134,10 @@ async function startClients(host: LabHost, nodes: CrowdNodes) {
       `/run/netns/${container.namespace}`,
     ]),
   ]
-  return {
-    ...taken,
+  return Object.assign(taken, {
     async [Symbol.asyncDispose]() {
       await Promise.all(clients.map((each) => each.stop()))
       if (clients.some(({ child }) => child.exitCode !== 0)) throw new Error('a request failed')
     },
-  }
+  })
 }
