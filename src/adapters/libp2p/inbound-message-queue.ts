@@ -130,11 +130,22 @@ export class InboundMessageQueue {
   /**
    * Resumes processing queued messages after yielding to the event loop. The longer the pause was, the more entries
    * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
+   *
+   * Node accepts only one connection per turn and socket, so a series of long turns would make containers' requests
+   * pile up. A long turn therefore leaves the normal turns that it replaces to them, for no longer than the pause took.
    */
   #resume(): void {
-    const earned =
-      this.#queue.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0
-    this.#turnBudget = { entries: 0, entriesMax: Math.max(entriesPerEventLoopTurn, earned) }
-    this.#processQueue()
+    const now = this.#clock.now()
+    const pauseMs = this.#queue.length > 0 ? now - this.#pausedAt : 0
+    const entriesMax = Math.max(entriesPerEventLoopTurn, pauseMs / pauseMsPerEntry)
+    const resumeAfter = (turns: number): void => {
+      if (turns >= 1 && this.#clock.now() < now + pauseMs) {
+        setImmediate(resumeAfter, turns - 1)
+        return
+      }
+      this.#turnBudget = { entries: 0, entriesMax }
+      this.#processQueue()
+    }
+    resumeAfter(entriesMax / entriesPerEventLoopTurn - 1)
   }
 }

@@ -1,6 +1,8 @@
 /** Tests that a burst of entries is read in order, with pauses, and in bounded memory. */
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbound-message-queue.ts'
@@ -30,9 +32,26 @@ test('a burst is read in order, a little in each turn of the event loop', async 
 
 test('more is read after a long turn, so that other work cannot starve the peers', async () => {
   const read = readAtOnce(100, 100)
-  clock.advance(200)
-  await nextTurn()
+  for (let turn = 0; turn < 2; turn += 1) {
+    clock.advance(200)
+    await nextTurn()
+  }
   assert.equal(read.length, 52)
+})
+
+test('clients that connect during a long turn are accepted before the next one', async () => {
+  const path = `\0starling-inbox-${process.pid}`
+  const readAtAccept: number[] = []
+  await using server = createServer((socket) => {
+    readAtAccept.push(read.length)
+    socket.end()
+  })
+  await once(server.listen(path), 'listening')
+  const read = readAtOnce(100, 100)
+  const clients = Array.from({ length: 10 }, () => connect(path).resume())
+  clock.advance(200)
+  await Promise.all(clients.map((client) => once(client, 'close')))
+  assert.deepEqual(readAtAccept, Array(10).fill(2))
 })
 
 test('less than 8 MiB wait', () => {
