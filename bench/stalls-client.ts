@@ -18,8 +18,6 @@ import { monotonicNow } from '../simulations/lab/observer.ts'
 const [kind, target = '', ...words] = process.argv.slice(2)
 /** As glibc's. Node's resolver would repeat each query after 250 ms, and so multiply the rate during a stall. */
 const lookupTimeoutMs = 5_000
-/** CNI's error code when the agent has not answered in time. */
-const tryAgainLater = 11
 const responses = new EventEmitter().setMaxListeners(0)
 const socket = createSocket('udp4', (bytes) => {
   const { id, questions, answers = [] } = dnsPacket.decode(bytes)
@@ -47,12 +45,14 @@ async function add(): Promise<void> {
   const call = (CNI_COMMAND: string) => {
     const running = promisify(execFile)(target, { env: { ...env, CNI_COMMAND } })
     running.child.stdin?.end(configuration)
-    return running.catch((error: { stdout?: string }) => {
-      if (JSON.parse(error.stdout || '{}').code !== tryAgainLater) throw error
-      console.log('unanswered')
-    })
+    return running
   }
-  await timed(() => call('ADD'))
+  // The error's code does not tell, because an agent that refuses for now gives the same one.
+  const reportUnanswered = (error: { stdout?: string }): void => {
+    if (!error.stdout?.includes('agent of this host does not answer')) throw error
+    console.log('unanswered')
+  }
+  await timed(() => call('ADD').catch(reportUnanswered))
   await call('DEL')
 }
 

@@ -96,7 +96,7 @@ async function measure(
     }),
   ])
   const none = { goal: { medianMax: 0 } }
-  return [...times, figure('ADDs and DELs without an answer', 'count', [requests.unanswered], none)]
+  return [...times, figure('ADDs without an answer', 'count', [requests.unanswered], none)]
 }
 
 const overlap = (a: Span, b: Span): boolean => a.from <= b.from + b.ms && b.from <= a.from + a.ms
