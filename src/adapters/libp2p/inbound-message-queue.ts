@@ -21,7 +21,7 @@ export type MessageProcessingSteps = Iterator<number, void>
 export const entriesPerEventLoopTurn = 4
 /**
  * For every `pauseMsPerEntry` that the inbox had to wait for its turn, it may process one entry: 50 entries after 100
- * ms, for example. This lets a busy host catch up.
+ * ms, for example. This lets a busy host catch up. The turns that the inbox then leaves free earn nothing.
  */
 const pauseMsPerEntry = 2
 /** Working off this many bytes takes a noticeable time. */
