@@ -3,6 +3,7 @@
  * served in between.
  */
 
+import { subscribe } from 'node:diagnostics_channel'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/vocabulary/sync-message.ts'
@@ -21,7 +22,7 @@ export type MessageProcessingSteps = Iterator<number, void>
 export const entriesPerEventLoopTurn = 4
 /**
  * For every `pauseMsPerEntry` that the inbox had to wait for its turn, it may process one entry: 50 entries after 100
- * ms, for example. This lets a busy host catch up. The turns that the inbox then leaves free earn nothing.
+ * ms, for example. This lets a busy host catch up.
  */
 const pauseMsPerEntry = 2
 /** Working off this many bytes takes a noticeable time. */
@@ -33,6 +34,12 @@ const backlogBytes = 256 * 2 ** 10
 const queuedBytesMax = 8 * 2 ** 20
 /** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512
+
+/** How many connections the servers of this process have accepted. */
+let acceptedCount = 0
+subscribe('net.server.socket', () => {
+  acceptedCount += 1
+})
 
 /** Estimates the cost of processing and answering a message. Validating one signed record costs 1. */
 export function estimateMessageCost(message: SyncMessage): number {
@@ -122,7 +129,8 @@ export class InboundMessageQueue {
   }
 
   #spendBudget(entries: number): void {
-    if (this.#turnBudget.entries === 0 && entries > 0) setImmediate(() => this.#resume())
+    if (this.#turnBudget.entries === 0 && entries > 0)
+      setImmediate((accepted) => this.#resume(accepted), acceptedCount)
     this.#turnBudget.entries += entries
     this.#pausedAt = this.#clock.now()
   }
@@ -132,20 +140,20 @@ export class InboundMessageQueue {
    * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
    *
    * Node accepts only one connection per turn and socket, so a series of long turns would make containers' requests
-   * pile up. A long turn therefore leaves the normal turns that it replaces to them, for no longer than the pause took.
+   * pile up. The inbox therefore waits for a turn that accepts none, but for no longer than the pause took.
    */
-  #resume(): void {
+  #resume(acceptedAtPause: number): void {
     const now = this.#clock.now()
     const pauseMs = this.#queue.length > 0 ? now - this.#pausedAt : 0
     const entriesMax = Math.max(entriesPerEventLoopTurn, pauseMs / pauseMsPerEntry)
-    const resumeAfter = (turns: number): void => {
-      if (turns >= 1 && this.#clock.now() < now + pauseMs) {
-        setImmediate(resumeAfter, turns - 1)
+    const resumeUnlessAccepting = (acceptedBefore: number): void => {
+      if (acceptedCount > acceptedBefore && this.#clock.now() < now + pauseMs) {
+        setImmediate(resumeUnlessAccepting, acceptedCount)
         return
       }
       this.#turnBudget = { entries: 0, entriesMax }
       this.#processQueue()
     }
-    resumeAfter(entriesMax / entriesPerEventLoopTurn - 1)
+    resumeUnlessAccepting(acceptedAtPause)
   }
 }

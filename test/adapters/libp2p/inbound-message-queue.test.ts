@@ -32,26 +32,39 @@ test('a burst is read in order, a little in each turn of the event loop', async 
 
 test('more is read after a long turn, so that other work cannot starve the peers', async () => {
   const read = readAtOnce(100, 100)
-  for (let turn = 0; turn < 2; turn += 1) {
-    clock.advance(200)
-    await nextTurn()
-  }
+  clock.advance(200)
+  await nextTurn()
   assert.equal(read.length, 52)
 })
 
-test('clients that connect during a long turn are accepted before the next one', async () => {
-  const path = `\0starling-inbox-${process.pid}`
+/** Connects clients during a long turn, and returns how many messages had been read when each was accepted. */
+async function readAtEachAccept(
+  count: number,
+  { turnMs, acceptMs }: Readonly<Record<'turnMs' | 'acceptMs', number>>,
+): Promise<number[]> {
+  const path = `\0starling-inbox-${process.pid}-${count}`
   const readAtAccept: number[] = []
   await using server = createServer((socket) => {
     readAtAccept.push(read.length)
+    clock.advance(acceptMs)
     socket.end()
   })
   await once(server.listen(path), 'listening')
+  // Start where the inbox resumes, so that the sockets are polled before its next turn.
+  await nextTurn()
   const read = readAtOnce(100, 100)
-  const clients = Array.from({ length: 10 }, () => connect(path).resume())
-  clock.advance(200)
+  const clients = Array.from({ length: count }, () => connect(path).resume())
+  clock.advance(turnMs)
   await Promise.all(clients.map((client) => once(client, 'close')))
-  assert.deepEqual(readAtAccept, Array(10).fill(2))
+  return readAtAccept
+}
+
+test('clients that connect during a long turn are accepted before the next one', async () => {
+  assert.deepEqual(await readAtEachAccept(10, { turnMs: 200, acceptMs: 0 }), Array(10).fill(2))
+})
+
+test('clients that keep connecting delay the peers for no longer than that turn took', async () => {
+  assert.deepEqual(await readAtEachAccept(6, { turnMs: 150, acceptMs: 50 }), [2, 2, 2, 2, 2, 52])
 })
 
 test('less than 8 MiB wait', () => {
