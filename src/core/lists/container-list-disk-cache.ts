@@ -87,13 +87,7 @@ export class ContainerListDiskCache {
   #writeNext(): void {
     const { config, now } = this.#context
     if (this.#writeInProgress) return
-    let next: { node: NodeId; at: Millis } | undefined
-    for (const [node, dueAt] of this.#writeDueAt) {
-      // Exempt this node's own container lists from the rate limit on disk writes. They may describe services that no
-      // other node knows, so they could not be recovered from a peer.
-      const at = node === config.self ? dueAt : Math.max(dueAt, this.#rateLimitedUntil)
-      if (!next || at < next.at) next = { node, at }
-    }
+    const next = this.#nextWrite()
     if (!next) return
     if (next.at > now) return this.#timer.dueBy(next.at)
     const { node } = next
@@ -105,5 +99,20 @@ export class ContainerListDiskCache {
     this.#writeDueAt.delete(node)
     this.#writeInProgress = { node, lists }
     this.#context.emit({ type: 'persist-lists', ...this.#writeInProgress })
+  }
+
+  #nextWrite(): { node: NodeId; at: Millis } | undefined {
+    const { self } = this.#context.config
+    // Exempt this node's own container lists from the rate limit on disk writes. They may describe services that no
+    // other node knows, so they could not be recovered from a peer.
+    const ownAt = this.#writeDueAt.get(self)
+    let next = ownAt === undefined ? undefined : { node: self, at: ownAt }
+    for (const [node, dueAt] of this.#writeDueAt) {
+      // None can be earlier. After a join, the lists of all nodes are waiting here.
+      if (next && next.at <= this.#rateLimitedUntil) break
+      const at = Math.max(dueAt, this.#rateLimitedUntil)
+      if (!next || at < next.at) next = { node, at }
+    }
+    return next
   }
 }
