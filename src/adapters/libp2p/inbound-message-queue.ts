@@ -140,20 +140,21 @@ export class InboundMessageQueue {
    * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
    *
    * Node accepts only one connection per turn and socket, so a series of long turns would make containers' requests
-   * pile up. The inbox therefore waits for a turn that accepts none, but for no longer than the pause took.
+   * pile up. If one came during the pause, a long turn therefore leaves the normal turns that it replaces to them, for no
+   * longer than the pause took.
    */
   #resume(acceptedAtPause: number): void {
     const now = this.#clock.now()
     const pauseMs = this.#queue.length > 0 ? now - this.#pausedAt : 0
     const entriesMax = Math.max(entriesPerEventLoopTurn, pauseMs / pauseMsPerEntry)
-    const resumeUnlessAccepting = (acceptedBefore: number): void => {
-      if (acceptedCount > acceptedBefore && this.#clock.now() < now + pauseMs) {
-        setImmediate(resumeUnlessAccepting, acceptedCount)
+    const resumeAfter = (turns: number): void => {
+      if (turns >= 1 && this.#clock.now() < now + pauseMs) {
+        setImmediate(resumeAfter, turns - 1)
         return
       }
       this.#turnBudget = { entries: 0, entriesMax }
       this.#processQueue()
     }
-    resumeUnlessAccepting(acceptedAtPause)
+    resumeAfter(acceptedCount > acceptedAtPause ? entriesMax / entriesPerEventLoopTurn - 1 : 0)
   }
 }
