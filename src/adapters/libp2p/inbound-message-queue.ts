@@ -140,8 +140,8 @@ export class InboundMessageQueue {
    * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
    *
    * Node accepts only one connection per turn and socket, so a series of long turns would make containers' requests
-   * pile up. If one came during the pause, a long turn therefore leaves the normal turns that it replaces to them, for no
-   * longer than the pause took.
+   * pile up. If any connection was accepted during the pause, even a peer's, a long turn therefore leaves the normal
+   * turns that it replaces free, for no longer than the pause took.
    */
   #resume(acceptedAtPause: number): void {
     const now = this.#clock.now()
