@@ -4,6 +4,7 @@
  */
 
 import { subscribe } from 'node:diagnostics_channel'
+import type { Socket } from 'node:net'
 import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/vocabulary/sync-message.ts'
@@ -35,10 +36,11 @@ const queuedBytesMax = 8 * 2 ** 20
 /** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512
 
-/** How many connections the servers of this process have accepted. */
+/** How many local clients this process has accepted. They connect to Unix sockets, which have no port. */
 let acceptedCount = 0
-subscribe('net.server.socket', () => {
-  acceptedCount += 1
+subscribe('net.server.socket', (message) => {
+  const { socket } = message as { readonly socket: Socket }
+  if (socket.localPort === undefined) acceptedCount += 1
 })
 
 /** Estimates the cost of processing and answering a message. Validating one signed record costs 1. */
@@ -140,8 +142,8 @@ export class InboundMessageQueue {
    * this turn may process. With a fixed limit, an overloaded host would leave messages queued for seconds.
    *
    * Node accepts only one connection per turn and socket, so a series of long turns would make containers' requests
-   * pile up. If any connection was accepted during the pause, even a peer's, a long turn therefore leaves the normal
-   * turns that it replaces free, for no longer than the pause took.
+   * pile up. If a local client was accepted during the pause, a long turn therefore leaves the normal turns that it
+   * replaces free, for no longer than the pause took.
    */
   #resume(acceptedAtPause: number): void {
     const now = this.#clock.now()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { connect, createServer } from 'node:net'
+import { connect, createServer, type ListenOptions } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbound-message-queue.ts'
@@ -37,34 +37,52 @@ test('more is read after a long turn, so that other work cannot starve the peers
   assert.equal(read.length, 52)
 })
 
+const unixSocket = { path: `\0starling-inbox-${process.pid}` }
+
 /** Connects clients during a long turn, and returns how many messages had been read when each was accepted. */
 async function readAtEachAccept(
+  listenOn: ListenOptions,
   count: number,
   { turnMs, acceptMs }: Readonly<Record<'turnMs' | 'acceptMs', number>>,
 ): Promise<number[]> {
-  const path = `\0starling-inbox-${process.pid}-${count}`
   const readAtAccept: number[] = []
   await using server = createServer((socket) => {
     readAtAccept.push(read.length)
     clock.advance(acceptMs)
     socket.end()
   })
-  await once(server.listen(path), 'listening')
+  await once(server.listen(listenOn), 'listening')
+  const address = server.address()
+  assert.ok(address)
+  const target =
+    typeof address === 'string' ? { path: address } : { host: address.address, port: address.port }
   // Start where the inbox resumes, so that the sockets are polled before its next turn.
   await nextTurn()
   const read = readAtOnce(100, 100)
-  const clients = Array.from({ length: count }, () => connect(path).resume())
+  const clients = Array.from({ length: count }, () => connect(target).resume())
   clock.advance(turnMs)
   await Promise.all(clients.map((client) => once(client, 'close')))
   return readAtAccept
 }
 
 test('clients that connect during a long turn are accepted before the next one', async () => {
-  assert.deepEqual(await readAtEachAccept(10, { turnMs: 200, acceptMs: 0 }), Array(10).fill(2))
+  assert.deepEqual(
+    await readAtEachAccept(unixSocket, 10, { turnMs: 200, acceptMs: 0 }),
+    Array(10).fill(2),
+  )
 })
 
 test('clients that keep connecting delay the peers for no longer than that turn took', async () => {
-  assert.deepEqual(await readAtEachAccept(6, { turnMs: 150, acceptMs: 50 }), [2, 2, 2, 2, 2, 52])
+  assert.deepEqual(
+    await readAtEachAccept(unixSocket, 6, { turnMs: 150, acceptMs: 50 }),
+    [2, 2, 2, 2, 2, 52],
+  )
+})
+
+test('peers that connect during a long turn do not delay the next one', async () => {
+  const loopback = { host: '127.0.0.1', port: 0 }
+  const read = await readAtEachAccept(loopback, 10, { turnMs: 200, acceptMs: 0 })
+  assert.ok(Math.max(...read) >= 52, `read: ${read}`)
 })
 
 test('less than 8 MiB wait', () => {
