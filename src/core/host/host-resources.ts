@@ -3,6 +3,7 @@
 import type { SubnetClaimant } from '../claims/subnet-claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NeighbourProxyConfig } from '../kernel/route.ts'
+import { tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import type { PathCandidate } from '../paths/candidates.ts'
 import type { PathToPeer } from '../paths/path-to-peer.ts'
 import type { ProbeReadiness } from '../paths/probe.ts'
@@ -104,7 +105,9 @@ export class HostResources {
         { ...shared, forwarding: this.#forwarding },
         lag(),
       ),
-      guard: createTunnelGuardResource(context, shared, lag()),
+      guard: createTunnelGuardResource(context, shared, lag(), () =>
+        this.reconciler.hasUndecidedTenant(tunnelGuardTable),
+      ),
       tunnel: createTunnelResource(context, shared),
       killSwitch: createKillSwitchResource(context, shared, lag()),
       wireguard: createWireguardResource(context, shared),

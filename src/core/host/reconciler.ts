@@ -162,6 +162,13 @@ export class Reconciler {
     )
   }
 
+  /** True if a table whose shared chains `carrier` runs does not know its rules yet. */
+  hasUndecidedTenant(carrier: NftTableDefinition): boolean {
+    return this.#slots.some(
+      ({ resource }) => resource.table?.carrier === carrier && resource.desired() === 'undecided',
+    )
+  }
+
   /** Called when another program has changed the firewall. */
   handleFirewallChange(): void {
     this.markDirty('survey')

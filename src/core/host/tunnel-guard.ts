@@ -4,9 +4,13 @@ import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes } from '../ip/prefix.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/tunnel-guard.ts'
 import type { AgentContext } from '../step/agent-context.ts'
+import type { Millis } from '../step/rng.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall-resource.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { RuleLag } from './rule-lag.ts'
+
+/** A tenant that cannot decide, as on a host without a subnet, must not hold up the tunnel for good. */
+const tenantWaitMsMax = 5_000
 
 /**
  * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
@@ -18,12 +22,30 @@ export function createTunnelGuardResource(
   context: AgentContext,
   { router, recheck, subnets, activeSubnets, extraPrefixes, survey }: FirewallDeps,
   lag: RuleLag,
+  hasUndecidedTenant: () => boolean,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
   const throttledCache = createThrottledCache<TunnelGuardConfig>(context, recheck)
+  let waitEndsAt: Millis | undefined
+  /**
+   * A device from an earlier run has a guard from that run, which holds rules of the tenants too. Writing or removing
+   * it before they are known again would lose them.
+   */
+  const isAwaitingTenant = (): boolean => {
+    if (!router.knowsPaths) return false
+    waitEndsAt ??= paths.tunnelDevice ? context.now + tenantWaitMsMax : 0
+    if (context.now < waitEndsAt && hasUndecidedTenant()) {
+      recheck.dueBy(waitEndsAt)
+      return true
+    }
+    waitEndsAt = 0
+    return false
+  }
   const resource = nftTableResource(context, tunnelGuardTable, () => {
-    if (!tunnel || !paths.needsTunnelDevice || router.mode === 'purged') return undefined
+    if (!tunnel || router.mode === 'purged') return undefined
+    if (isAwaitingTenant()) return 'undecided'
+    if (!paths.needsTunnelDevice) return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
     const announced = extraPrefixes()

@@ -6,11 +6,16 @@ import {
   buildEarlierVersion,
   latestReleaseCommit,
 } from '../../../../simulations/chaos/earlier-version.ts'
-import { dig, startDnsmasq } from '../../../../simulations/lab/dns.ts'
+import { dig, resolverPidOf, startDnsmasq } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
 import { runShellCommand, until, withLab } from '../../../e2e/lab.ts'
-import { canPing, dualStackPoolFlags, startHostPair } from '../../../e2e/pair.ts'
+import {
+  canPing,
+  dualStackPoolFlags,
+  startHostPair,
+  waitUntilAllHealthy,
+} from '../../../e2e/pair.ts'
 
 const options = ['--masquerade', '--open-forward', '--dns', '--dns-resolver', '10.1.0.1']
 
@@ -79,6 +84,8 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
 
     await waitForChainsIn(host, 'tunnel')
     await waitForAgent()
+    // The kernel would refuse only one query a second, and so hide a short gap.
+    await runShellCommand(host, 'sysctl -qw net.ipv4.icmp_ratemask=0')
     await runShellCommand(host, `nft '${witness}'`)
     const queries = await sendEveryMs(container.namespace, near.at(4, 1), 53)
     const stranger = await sendEveryMs(host.switch, '10.1.0.71', 4790)
@@ -113,6 +120,21 @@ test("DNS shares the chains of the tunnel's guard", (t) =>
       await waitForChainsIn(host, 'tunnel')
       await assertNothingSlipped()
     })
+
+    await t.test(
+      'both hold if the peers answer a restarted agent before its resolver',
+      async () => {
+        const resolver = await resolverPidOf(host)
+        await host.stopAgent('SIGKILL')
+        process.kill(resolver, 'SIGSTOP')
+        await start()
+        await waitUntilAllHealthy(lab)
+        process.kill(resolver, 'SIGCONT')
+        await waitForAgent()
+        await waitForChainsIn(host, 'tunnel')
+        await assertNothingSlipped()
+      },
+    )
 
     await t.test('names resolve while a restarted agent waits for its peers', async () => {
       for (const each of [host, far.host]) await each.stopAgent('SIGKILL')
