@@ -243,6 +243,12 @@ test('a service', (t) =>
           'label-wrong',
           /x.shop stays closed, because its label starling.adress is unknown/,
         ],
+        [
+          'x.shop',
+          'starling.check=8080',
+          'service-label-wrong',
+          /is in no service, because its label starling.check needs a service/,
+        ],
       ] as const) {
         const other = await startServiceContainer(h3, { name: 'db', service, labels })
         await assertProblemGetsReported(h3, code, text)
