@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { replaceFileAtomically } from '../../adapters/host/atomic-file.ts'
 import type { ProblemReport } from '../../core/vocabulary/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import {
   type DockerClient,
@@ -102,7 +103,8 @@ export class DockerHealthMonitor {
     if (this.#downContainers.delete(id)) this.#updateDownReport()
   }
 
-  async readNetworks(): Promise<void> {
+  /** Reads run one at a time, so that a late answer cannot replace a newer one. */
+  readonly readNetworks = coalesceRuns(async (): Promise<void> => {
     const { engine, driver, stateDir } = this.#deps
     this.#networks = (await engine.networks()).filter(({ ipamDriver }) => ipamDriver === driver)
     const [{ name } = { name: this.#networkName }] = this.#networks
@@ -115,7 +117,7 @@ export class DockerHealthMonitor {
       await replaceFileAtomically(file, `${name}\n`, 0o600, `${file}.${process.pid}.tmp`).catch(
         () => undefined,
       )
-  }
+  })
 
   checkNetwork(): void {
     const own = this.#deps.agentControl.view().ipam.subnets.map(({ prefix }) => prefix)
