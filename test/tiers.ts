@@ -83,7 +83,7 @@ export const cpuIntensiveTestGlobs: readonly string[] = [
   'test/features/{cni+fast-path+names+policy+services,fast-path+policy+services}/*/*.test.ts',
   // Its first ADD, which also writes the host's first rules, must end within the plugin's two seconds.
   'test/features/policy/e2e/judged-once.test.ts',
-  // Each keeps restarting the agents of two labs at once.
+  // Each keeps starting agents in two labs at once.
   'test/e2e/{encryption,underlays}.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',

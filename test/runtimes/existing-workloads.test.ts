@@ -128,7 +128,7 @@ test('starling is a guest', (t) =>
       const founded = await h1.sh('starling up --open-firewall')
       const joined = await h2.sh(/starling up --join .*/.exec(founded)?.[0] ?? 'false')
       assert.doesNotMatch(founded + joined, /daemon\.json/)
-      // The agent misses only a network that it has seen, and `up` does not wait for that.
+      // The agent reports a removal only if it has seen the network, and `up` does not wait for that.
       await eventually(h2, 'cat /var/lib/starling/docker-network', /^starling$/)
       await h2.sh('docker system prune -f')
       assert.equal(await fix(h2, 'docker-network-missing'), 'starling docker network starling')
