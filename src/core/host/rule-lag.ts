@@ -7,6 +7,8 @@ import type { KernelResource } from './reconciler.ts'
 
 /** One set of rules that names the routed prefixes. */
 export class RuleLag {
+  /** True while a write is put off, so that the kernel has the rules of an earlier run. */
+  isPostponed = false
   readonly #router: Router
   #computedRevision = 0
   #wanted: readonly Prefix[] | undefined
@@ -18,6 +20,7 @@ export class RuleLag {
 
   /** True while the kernel's rules may treat a routed prefix as a stranger. A failed write is a problem of its own. */
   get isBehind(): boolean {
+    if (this.isPostponed) return true
     if (!this.#wanted || this.#written === 'failed') return false
     const isCurrent = this.#computedRevision === this.#router.reachableRevision
     return !isCurrent || !isDeepEqual(this.#wanted, this.#written)

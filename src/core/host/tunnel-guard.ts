@@ -43,9 +43,10 @@ export function createTunnelGuardResource(
     return false
   }
   const resource = nftTableResource(context, tunnelGuardTable, () => {
-    if (!tunnel || router.mode === 'purged') return undefined
-    if (isAwaitingTenant()) return 'undecided'
-    if (!paths.needsTunnelDevice) return undefined
+    const isOff = !tunnel || router.mode === 'purged'
+    lag.isPostponed = !isOff && isAwaitingTenant()
+    if (lag.isPostponed) return 'undecided'
+    if (isOff || !paths.needsTunnelDevice) return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
     const announced = extraPrefixes()

@@ -51,6 +51,13 @@ describe("the tunnel's guard", () => {
     assert.ok(isGuardWritten())
   })
 
+  it('keeps the host from counting as converged while it waits', () => {
+    const { cluster, host } = restartWithTunnel()
+    assert.ok(!host.agent.view().convergence.converged)
+    cluster.advance(3_000)
+    assert.ok(host.agent.view().convergence.converged)
+  })
+
   it('waits only a few seconds for a resolver that never becomes known', () => {
     const { cluster, isGuardWritten } = restartWithTunnel()
     cluster.advance(3_000)
